@@ -157,7 +157,7 @@ pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and tr
 	@test -z "$$(git status --porcelain)" || { echo 'error: there are uncommitted changes; commit them first' >&2; exit 2; }
 	@grep -qxF "## $$(node -p 'require("./package.json").version')" CHANGELOG.md || { echo 'error: CHANGELOG.md has no section for the version in package.json' >&2; exit 2; }
 	rm -rf dist
-	npm pack
+	npm pack --loglevel notice
 	node dist/test/install/main.js
 
 audit: build ## ask the registry for advisories on all packages that users get, bundled or installed

@@ -86,7 +86,7 @@ export async function replaceDisks(
   const until = (what: string, holds: () => Promise<boolean> | boolean): Promise<unknown> =>
     waitFor(what, holds, () => `${seen}${cluster.lastLines()}`, WAIT_MS);
   const votes = ({ role, silentMs }: ManagerView): boolean =>
-    (role === 'voter' || role === 'leader') && silentMs === 0;
+    (role === 'follower' || role === 'leader') && silentMs === 0;
   const whole = (what: string): Promise<unknown> =>
     until(`three voters ${what}`, () => managers((all) => all.length === 3 && all.every(votes)));
   const moreAcknowledged = (what: string, count: number): Promise<unknown> => {

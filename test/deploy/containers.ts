@@ -106,7 +106,8 @@ esac`,
   }
 }
 
-const voters = (output: string): number => output.match(/"role":"(?:leader|voter)"/g)?.length ?? 0;
+const voters = (output: string): number =>
+  output.match(/"role":"(?:leader|follower)"/g)?.length ?? 0;
 const ready = (output: string): number => output.match(/"state":"ready"/g)?.length ?? 0;
 
 /** Programs are unprivileged, and cannot take their worker down. */

@@ -46,7 +46,7 @@ async function main(): Promise<void> {
     await until(
       'three managers that vote',
       'quorate managers --json',
-      (output) => count(output, /"role":"(?:leader|voter)"/g) === 3,
+      (output) => count(output, /"role":"(?:leader|follower)"/g) === 3,
     );
     await until('a task that ran', 'quorate run --quiet -- echo hello', (output) =>
       /(?:^|\n)hello\n/.test(`${output}\n`),

@@ -113,7 +113,7 @@ t.test('three agents keep voting through revocations, and removal revokes', asyn
     ),
   );
   await waitFor('three voters', async () =>
-    (await admin.managers.list()).every(({ role }) => /leader|voter/.test(role)),
+    (await admin.managers.list()).every(({ role }) => /leader|follower/.test(role)),
   );
   rmSync(at('broken'));
   const worker = await admin.run('pid', null);

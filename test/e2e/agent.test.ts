@@ -122,7 +122,7 @@ function startLoad(t: Test, dataDirs: readonly string[], run: TaskRequest['run']
 const untilThreeVote = (client: QuorateClient) =>
   waitFor('three voters', async () => {
     const managers = await client.managers.list();
-    return managers.filter(({ role }) => role === 'leader' || role === 'voter').length === 3;
+    return managers.filter(({ role }) => role === 'leader' || role === 'follower').length === 3;
   });
 
 /** Three loopback addresses of this process alone, so that the default peer ports are free too. */
@@ -490,7 +490,7 @@ t.test(
     t.equal(access.address, `https://${addresses[0]}`);
     const client = connect(t, access);
     await untilThreeVote(client);
-    t.match(await terminal.run('quorate managers'), /a3 .*voter/);
+    t.match(await terminal.run('quorate managers'), /a3 .*follower/);
     t.same(await load.findFaults(client), []);
     t.equal((await client.getTask('waits')).state, 'pending');
   },

@@ -138,7 +138,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   await operator.roles({ m1: 'leader', m2: 'learner' });
   await operator.run('join', first, '--data-dir', operator.dataOf('m3'));
   operator.start('m3');
-  await operator.roles({ m1: 'leader', m2: 'voter', m3: 'voter' });
+  await operator.roles({ m1: 'leader', m2: 'follower', m3: 'follower' });
 
   await operator.run('join', first, '--data-dir', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
@@ -161,7 +161,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0, stdout: 'm2 leads\n' });
   t.match(await operator.run('managers', 'ok-to-stop', 'm1'), { code: 0, stdout: 'm1 may stop\n' });
   operator.process('m3').kill('SIGKILL');
-  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'silent' });
+  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'silent' });
   t.match(await operator.run('managers', 'ok-to-stop', 'm1'), {
     code: 1,
     stderr: /quorumAtRisk.*without m1 only 1 of 3 voters can be reached and have caught up/,
@@ -181,7 +181,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const waiting = operator.run('managers', 'ok-to-stop', 'm1', '--wait', '60s');
   operator.start('m3');
   t.match(await waiting, { code: 0 }, 'it waits for m3');
-  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'voter' });
+  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'follower' });
 
   t.match(await operator.run('managers', 'transfer', 'm1'), { code: 0 });
   const removed = operator.run('managers', 'remove', 'm1');
@@ -203,7 +203,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   });
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0 });
   operator.start('m1');
-  await operator.roles({ m1: 'voter', m2: 'leader', m3: 'voter' });
+  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'follower' });
 });
 
 t.test('--rejoin moves damaged data aside, unless it is in use or not of a manager', async (t) => {

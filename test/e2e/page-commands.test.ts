@@ -29,7 +29,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/install/readme.long.ts':
-    /^README.md, (Three examples|A job|A workflow|A service):|^README.md, .*: (make build|npm )/,
+    /^README.md, (Install|Three managers, .*|Three examples|A job|A workflow|A service):/,
   'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
@@ -154,7 +154,7 @@ t.test('the demo of README.md starts, with a dashboard and tasks', async (t) => 
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
   await follow(terminal, 'README.md', {
     heading: 'A cluster on your machine',
-    replace: { 'quorate dev': `quorate dev --port ${port}` },
+    replace: { 'npx ': '', 'quorate dev': `quorate dev --port ${port}` },
   });
   await t.resolves(waitFor('tasks', async () => (await terminal.run('quorate ls --json')) !== ''));
 });
@@ -190,7 +190,7 @@ t.test(
         replace: on(place),
       });
     await follow(terminal, 'docs/operations/tls.md', { only: /^quorate worker /, replace: on(m2) });
-    await untilManagers(3, /"role":"(leader|voter)"/g);
+    await untilManagers(3, /"role":"(leader|follower)"/g);
     t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
 
     await follow(terminal, 'docs/operations/metrics.md', { replace: on(m1) });
@@ -310,7 +310,7 @@ t.test(
     await Promise.all(places.map(found));
     await waitFor(
       'three voters',
-      async () => (await terminal.run('quorate managers')).match(/voter/g)?.length === 2,
+      async () => (await terminal.run('quorate managers')).match(/follower/g)?.length === 2,
     );
     const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
     t.match(

@@ -74,7 +74,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
   const voters = async (): Promise<number> =>
-    (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'voter')
+    (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'follower')
       .length;
 
   await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });

@@ -243,7 +243,7 @@ t.test(
       await waitFor(
         `m3 to vote after: ${how}`,
         async () =>
-          /"name":"m3".*"role":"(voter|leader)"/.test(
+          /"name":"m3".*"role":"(follower|leader)"/.test(
             (await cli(t, ['managers', '--json'], admin)).stdout,
           ),
         running.stderr,

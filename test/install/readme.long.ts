@@ -1,16 +1,17 @@
 /**
  * Types the examples of README.md as they stand, in an empty project, with the packed file. A
- * `text` block is what the command before it prints. Needs the npm registry and port 7101.
+ * `text` block is what the command before it prints. Needs the npm registry and the ports 7101 to 7103.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { temporary, waitFor } from '../e2e/cluster.js';
-import { BLOCKS, Terminal } from '../e2e/pages.js';
+import { BLOCKS } from '../e2e/pages.js';
 import { packageRoot } from '../package-root.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
+import { Job } from './job.js';
 
 t.setTimeout(600_000);
 
@@ -33,26 +34,37 @@ const sortShards = (output: string): string =>
   );
 
 t.test('the examples of README.md print what it shows', async (t) => {
-  const prefix = temporary(t);
-  const terminal = new Terminal(t, {
-    PATH: `${join(prefix, 'bin')}:${process.env['PATH']}`,
-    // Empty variables count as not set.
-    QUORATE_EXEC_USER: '',
-    QUORATE_DATA_DIR: '',
-    QUORATE_MAX_RESERVE_BYTES: '',
-    ...getNpmEnvironment(),
-    npm_config_prefix: prefix,
-  });
-  const project = join(terminal.home, 'project');
-  mkdirSync(project);
-  chmodSync(terminal.home, 0o755);
+  const home = temporary(t);
+  const project = join(home, 'try-quorate');
+  const env = { PATH: process.env['PATH'], HOME: home, ...getNpmEnvironment() };
+  // A terminal shows both streams.
+  const start = (script: string, cwd = project): Job => {
+    const job = new Job(`exec 2>&1\n${script}`, cwd, env);
+    t.teardown(() => job.stop('SIGINT'));
+    return job;
+  };
+  const run = async (command: string): Promise<string> => {
+    const job = start(command);
+    if (!command.includes('quorate agent')) return job.finish();
+    return job.until('the agent', () => /^agent \S+ serves/m.test(job.stdout) && job.stdout);
+  };
+  const getBlocks = (title: string): string[] =>
+    README.filter(({ heading }) => heading === title).map(({ text }) => text);
+  chmodSync(home, 0o755);
 
-  const install = README.find(({ text }) => text.includes('npm pack'))?.text ?? '';
-  const [build, pack = '', ...rest] = toCommands(install);
+  const [pack, ...install] = toCommands(getBlocks('Install').join(''));
   // Other tests use this build, so it must not be made again.
-  t.equal(build, 'make build');
-  await terminal.run(`${pack} --ignore-scripts`, packageRoot());
-  for (const command of rest) await terminal.run(command);
+  const packed = await start(`${pack} --ignore-scripts`, packageRoot()).finish();
+  t.match(packed, /^quorate-\S+\.tgz\n$/, 'npm pack prints one line');
+  await start(install.join('\n'), home).finish();
+
+  const [servers, scrape = '', shown, stop] = getBlocks('Three managers, a worker and a scrape');
+  // A shell in a terminal has job control.
+  const cluster = start(`set -m\ntrap '${stop}' EXIT\n${servers}read`);
+  await cluster.until('the worker', () => cluster.stdout.includes('is registered'));
+  t.equal(await run(scrape), shown);
+  cluster.pressEnter();
+  await cluster.finish();
 
   const compared: string[] = [];
   let output = '';
@@ -62,7 +74,7 @@ t.test('the examples of README.md print what it shows', async (t) => {
       t.match(sortShards(output), toPattern(text), heading);
       compared.push(heading);
     } else if (language === 'sh')
-      for (const command of toCommands(text)) output = await terminal.run(command, project);
+      for (const command of toCommands(text)) output = await run(command);
     else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
   }
   t.same(compared, EXAMPLES);

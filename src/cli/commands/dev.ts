@@ -19,11 +19,12 @@ import {
   allocateManagers,
 } from '../lib/children.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
-import { findRunningAgents } from '../lib/config/agents.js';
+import { isServing } from '../../agent/files.js';
+import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
 import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
 import { EXIT, ExitError, formatErrorMessage, UsageError, invalidConfig } from '../lib/exit.js';
-import { untilStopped } from '../lib/lifetime.js';
+import { isUnderNpm, untilStopped } from '../lib/lifetime.js';
 import {
   formatCount,
   pluralize,
@@ -55,20 +56,22 @@ const POLL_MS = 500;
 /** Task counts are printed at most this often. */
 const TASKS_MS = 3000;
 const READY_MS = 30_000;
+/** A user of npx may have no command `quorate`. */
+const PROGRAM = isUnderNpm() ? 'npx quorate' : 'quorate';
 
 /** The hints are for PowerShell on Windows, where workers run no programs. */
 const SHELL = isWindows
   ? {
       setManagers: (addresses: string) => `$env:QUORATE_MANAGERS = '${addresses}'`,
       kill: 'Stop-Process',
-      examples: ['quorate run --handler sleep'],
+      examples: [`${PROGRAM} run --handler sleep`],
     }
   : {
       setManagers: (addresses: string) => `export QUORATE_MANAGERS=${addresses}`,
       kill: 'kill -9',
       examples: [
-        'quorate run -- echo hello',
-        `quorate submit --handler sleep --input '{"ms":3000}' --wait`,
+        `${PROGRAM} run -- echo hello`,
+        `${PROGRAM} submit --handler sleep --input '{"ms":3000}' --wait`,
       ],
     };
 
@@ -285,7 +288,7 @@ class DevCluster {
         { name, pid: child.pid, ...exit },
       );
       if (this.#flags.json !== true)
-        print(`          start it again with: quorate ${args.map(shellQuote).join(' ')}`);
+        print(`          start it again with: ${PROGRAM} ${args.map(shellQuote).join(' ')}`);
     });
     return child;
   }
@@ -331,7 +334,8 @@ class DevCluster {
     const exportHint =
       addresses.split(',')[0] === DEFAULT_MANAGERS &&
       currentContext() === null &&
-      findRunningAgents().length === 0
+      findRunningAgents().length === 0 &&
+      !findLocalAgents().some(isServing)
         ? ''
         : `\n  ${SHELL.setManagers(addresses)}`;
     if (this.#flags.demo === true) {
@@ -342,14 +346,14 @@ The cluster fills within a few seconds. Then try to find out:
   Which node is broken?
   Why did the deploy stop?
 Or ask from another terminal:${exportHint}
-  quorate status
+  ${PROGRAM} status
 Kill a manager (${SHELL.kill} PID) and watch; each of them serves the dashboard. Ctrl-C ends everything.
 `);
       return;
     }
     print(`
 Talk to it from another terminal:${exportHint}
-  quorate status
+  ${PROGRAM} status
   ${SHELL.examples.join('\n  ')}
   curl ${members[0]?.address ?? ''}/v1/cluster
 Or look at it in a browser: ${members[0]?.address ?? ''}

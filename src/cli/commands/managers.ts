@@ -59,12 +59,12 @@ export function command(): Command {
   managers.addCommand(
     change(
       'promote',
-      'Make a learner a voter, as soon as it has caught up.',
+      'Make a learner a follower, which votes, as soon as it has caught up.',
       (client, name) => client.managers.promote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>
           all.some(
-            (manager) => manager.name === name && ['voter', 'leader'].includes(manager.role),
+            (manager) => manager.name === name && ['follower', 'leader'].includes(manager.role),
           ),
         );
         return `${name} votes`;
@@ -74,7 +74,7 @@ export function command(): Command {
   managers.addCommand(
     change(
       'demote',
-      'Make a voter a learner: it still gets all entries, but does not vote.',
+      'Make a manager a learner: it still gets all entries, but does not vote.',
       (client, name) => client.managers.demote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>

@@ -4,9 +4,11 @@ import { Client } from '../../client/client.js';
 import { systemClock } from '../../shared/clock.js';
 import { readAccess } from '../../agent/files.js';
 import {
+  chooseLocalAgent,
   findAgents,
   findRunningAgents,
   isDirectory,
+  refuseStoppedAgent,
   requireAccess,
   waitForAgent,
 } from './config/agents.js';
@@ -26,6 +28,8 @@ export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 /** The flags of every command that talks to a cluster. */
 export interface ClusterFlags {
   managers: string;
+  /** True if neither a flag, a variable nor a login has named the managers. */
+  isDefaultCluster?: boolean;
   json?: boolean;
   tokenFile?: string;
   requestTimeout: string;
@@ -64,7 +68,17 @@ function addClusterOptions(command: Command): Command {
     .addOption(tokenFileOption())
     .addOption(jsonOption())
     .addOption(requestTimeoutOption())
-    .hook('preAction', inheritClusterFlags);
+    .hook('preAction', inheritClusterFlags)
+    .hook('preAction', preferLocalAgent);
+}
+
+/** Unless the user has named a cluster, a command means the agent that runs in its folder. */
+function preferLocalAgent(self: Command, acting: Command): void {
+  if ([self, acting].some((each) => each.getOptionValueSource('managers') !== 'default')) return;
+  if (currentContext() !== null) return;
+  self.setOptionValue('isDefaultCluster', true);
+  const dataDir = chooseLocalAgent();
+  if (dataDir !== undefined) self.setOptionValueWithSource('managers', dataDir, 'default');
 }
 
 /** The common flags of a subcommand can come before or after its name. */
@@ -187,6 +201,8 @@ export async function withClient<T>(
 ): Promise<T> {
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   await waitForAgent(flags.managers, DEFAULT_MANAGERS, timeoutMs);
+  if (flags.isDefaultCluster === true && flags.managers === DEFAULT_MANAGERS)
+    await refuseStoppedAgent(DEFAULT_MANAGERS);
   const { managers, credentials } = resolveTarget(flags);
   const hint = isDirectory(flags.managers)
     ? `Start the agent of ${flags.managers}, or the program that contains it`

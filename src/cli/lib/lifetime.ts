@@ -9,6 +9,10 @@ import { printStderr, print, printJson } from './output.js';
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 
+/** Whether npx or a script of npm has started this command. */
+export const isUnderNpm = (env = process.env): boolean =>
+  /^['"]?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
+
 /** The time within which npm or timeout(1) repeats a signal. */
 const FORWARDING_MS = 1000;
 
@@ -18,10 +22,9 @@ const FORWARDING_MS = 1000;
  * sends SIGTERM both to the process and to its group.
  */
 export function createDuplicateCheck(env = process.env, clock: Clock = systemClock) {
-  const isUnderNpm = /^['"]?quorate\b/.test(env['npm_lifecycle_script'] ?? '');
   let first: { readonly signal: NodeJS.Signals; readonly at: MonotonicTime } | null = null;
   return (signal: NodeJS.Signals): boolean => {
-    const mayRepeat = isUnderNpm || (signal === 'SIGTERM' && first?.signal === signal);
+    const mayRepeat = isUnderNpm(env) || (signal === 'SIGTERM' && first?.signal === signal);
     const isDuplicate = mayRepeat && first !== null && clock.nowMs() - first.at < FORWARDING_MS;
     first ??= { signal, at: clock.nowMs() };
     return isDuplicate;

@@ -11,7 +11,7 @@ import { type TaskList, useTaskList } from './tasks/search.js';
 import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
 import { TaskTable } from './tasks/table.js';
 import { SubmitButton } from './tasks/submit-dialog.js';
-import { useTotal } from './tasks/total.js';
+import { useTaskCounts } from './tasks/total.js';
 import { type Caller, can } from '../rights.js';
 
 export function Tasks({ query, role, scope, overview }: ViewProps) {
@@ -20,11 +20,14 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
   const error = findFilterError(filter);
   const { queue } = filter;
   const caller = { role, scope };
+  const isHidden = queue !== undefined && !inScope(scope, queue);
+  const countTasks = useTaskCounts(error !== null || isHidden ? null : filter, overview);
+  const total = countTasks(filter.state, filter.pendingReason);
   return (
     <>
       <div class="title">
         <h1>Tasks</h1>
-        <StateTabs filter={filter} />
+        <StateTabs filter={filter} countTasks={countTasks} />
         {can(caller, 'submitTask') && (
           <div class="buttons">
             <SubmitButton
@@ -40,12 +43,12 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
           <span class="error">{error.message}</span>{' '}
           <a href={linkTo(['tasks'], { ...filter, [error.name]: '' })}>Remove this filter</a>
         </p>
-      ) : queue !== undefined && !inScope(scope, queue) ? (
+      ) : isHidden ? (
         <p class="task-notice">
           Your token is limited to {scope?.join(', ')}, so it cannot see the tasks of {queue}.
         </p>
       ) : (
-        <Results key={address} {...{ filter, caller, overview }} cursor={query['cursor']} />
+        <Results key={address} {...{ filter, caller, total }} cursor={query['cursor']} />
       )}
     </>
   );
@@ -56,8 +59,9 @@ function Results({
   filter,
   cursor,
   caller,
-  overview,
-}: Pick<ViewProps, 'overview'> & {
+  total,
+}: {
+  readonly total: number | null;
   readonly filter: Filter;
   readonly cursor: string | undefined;
   readonly caller: Caller;
@@ -69,7 +73,6 @@ function Results({
   const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
   const list = useTaskList(filter, cursor, isHeld);
   const { tasks = [], cursor: next = null } = list.page ?? {};
-  const total = useTotal(filter, overview);
   const shared = { tasks, selection, select, caller };
   return (
     <div class="task-results">

@@ -38,13 +38,13 @@ export const clusterRoutes = {
     ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/promote',
-    summary: 'Make a learner a voter',
+    summary: 'Make a learner a follower, which votes',
   },
   demoteManager: {
     ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/demote',
-    summary: 'Make a voter a learner, until it is promoted',
+    summary: 'Make a manager a learner, until it is promoted',
   },
   moveManager: {
     ...ADMIN,

@@ -54,7 +54,7 @@ export const ManagerViewSchema = Type.Object({
   api: Type.String(),
   labels: Type.Record(Type.String(), Type.String()),
   /** expected: the manager has not joined yet. replaced: another disk is taking over its name. */
-  role: Type.Enum(['leader', 'voter', 'learner', 'expected', 'replaced']),
+  role: Type.Enum(['leader', 'follower', 'learner', 'expected', 'replaced']),
   /** How many log entries it does not have yet, or null if the leader does not know. */
   lag: Nullable(Type.Integer()),
   /** How long the leader has had no connection to it, or 0. */

@@ -59,10 +59,14 @@ const QueueSummarySchema = Type.Object({
     {
       backlog: Type.Integer({ description: 'Due, in queues that are not paused' }),
       paused: Type.Integer({ description: 'Due, in paused queues' }),
-      delayed: Type.Integer({ description: 'Before their start time, or in backoff' }),
+      delayed: Type.Integer({ description: 'Before their start time, in backoff, or suspended' }),
       blocked: Type.Integer({ description: 'Waiting for other tasks' }),
     },
     { description: 'The pending tasks of all queues. Each counts once' },
+  ),
+  delayed: Type.Object(
+    { scheduled: Type.Integer(), backoff: Type.Integer(), suspended: Type.Integer() },
+    { description: 'The tasks of `pending.delayed`, by their pending reason' },
   ),
   listed: Type.Array(QueueViewSchema, {
     description: 'The ten most urgent, the most urgent first',

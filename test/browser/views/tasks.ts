@@ -84,13 +84,19 @@ async function checkRows(t: Test, page: Page): Promise<void> {
     ['Retrying', 'retrying'],
     ['Failed', 'refused'],
   ] as const) {
-    await page.getByRole('link', { name: tab, exact: true }).click();
+    await page.getByRole('link', { name: `${tab} 1`, exact: true }).click();
     await expectIds(t, page, [id], tab);
   }
 }
 
 async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
-  t.ok(await isAbsent(page.getByRole('textbox')), 'the filters are folded');
+  t.equal(await page.getByRole('textbox').count(), 1, 'all filters but the search are folded');
+  await page.getByRole('textbox').fill('no such text');
+  await page.keyboard.press('Enter');
+  await page.getByText('No tasks match.').waitFor();
+  t.ok(await isAbsent(page.locator('.tabs b')), 'no tab has a count that ignores the search');
+  await page.getByRole('link', { name: 'Remove the filter Text' }).click();
+  await row(page, 'refused').waitFor();
   await page.getByRole('link', { name: 'Remove the filter State failed' }).click();
   await row(page, 'done').waitFor();
   t.equal(new URL(page.url()).search, `?queue=${QUEUE}`, 'and those in effect can be removed');
@@ -332,5 +338,6 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await rows(page).first().waitFor();
   await button(page, 'Filters').click();
   await page.getByText(/^\d+ (of [\d,]+ )?tasks/).waitFor();
+  t.equal(await page.locator('.tabs b').count(), 7, 'each tab has a count without a queue too');
   await demo.inspect(t, page, 'tasks');
 }

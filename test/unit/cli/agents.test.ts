@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs';
+import { chownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -9,7 +9,9 @@ import {
   writeAccess,
 } from '../../../src/agent/files.js';
 import {
+  chooseLocalAgent,
   findAgents,
+  refuseStoppedAgent,
   registerAgent,
   requireAccess,
   waitForAgent,
@@ -59,4 +61,32 @@ t.test('a command waits for an agent that has not even registered itself yet', a
   t.equal(hasWaited, false, 'the port is open, but there is no token yet');
   markServing(dataDir);
   await waiting;
+});
+
+t.test('a command finds the agent that runs in its folder', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-agents-'));
+  t.teardown(() => rmSync(folder, { recursive: true }));
+  const port = await freePort(new Set(), null);
+  const address = `http://127.0.0.1:${port}`;
+  await t.resolves(refuseStoppedAgent(address, folder), 'a manager may still be starting');
+  const [near, deep] = [`${folder}/jobs`, `${folder}/var/jobs`];
+  for (const dataDir of [near, deep]) {
+    mkdirSync(getAgentFolder(dataDir), { recursive: true });
+    writeAccess(dataDir, { address: 'http+unix://socket', token: undefined });
+  }
+  t.equal(chooseLocalAgent(folder), undefined);
+  await t.rejects(refuseStoppedAgent(address, folder), /jobs is not running/);
+  const server = createServer((socket) => socket.destroy()).listen(port, '127.0.0.1');
+  t.teardown(() => server.close());
+  await t.resolves(refuseStoppedAgent(address, folder), 'a stopped agent hides no cluster');
+
+  for (const dataDir of [near, deep]) markServing(dataDir);
+  t.same([chooseLocalAgent(folder), chooseLocalAgent(near)], [near, near]);
+  writeFileSync(join(folder, 'package.json'), '{}');
+  t.throws(() => chooseLocalAgent(folder), /--managers \S+jobs or --managers \S+var\/jobs$/);
+  const skip = process.getuid?.() !== 0 && 'needs root';
+  await t.test('but not that of another user', { skip }, async (t) => {
+    chownSync(near, 65_534, 65_534);
+    t.equal(chooseLocalAgent(folder), deep);
+  });
 });

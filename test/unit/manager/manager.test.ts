@@ -171,7 +171,8 @@ t.test(
     const votes = async (): Promise<boolean> => {
       const { managers } = await trio.ask(follower, 'listManagers', EMPTY_INPUT, () => true);
       return (
-        managers.length === 3 && managers.every(({ role }) => role === 'voter' || role === 'leader')
+        managers.length === 3 &&
+        managers.every(({ role }) => role === 'follower' || role === 'leader')
       );
     };
     await until(votes, 'it has caught up and votes, and the old server is out');

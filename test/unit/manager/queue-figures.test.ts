@@ -95,6 +95,7 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
     total: 16,
     late: 1,
     pending: { backlog: 3, paused: 5, delayed: 7, blocked: 2 },
+    delayed: { scheduled: 7, backoff: 0, suspended: 0 },
   });
   t.same(queues?.listed.map(({ name }) => name).slice(0, 4), [
     'mail',

@@ -56,7 +56,7 @@ t.test('a change of membership returns the manager as it is afterwards', async (
     roles.push((await sim.wait(sim.call(sim.leader, route, { params }))).role);
     await sim.elapse(5000);
   }
-  t.strictSame(roles, ['learner', 'voter', 'voter'], 'and a removed one as it was');
+  t.strictSame(roles, ['learner', 'follower', 'follower'], 'and a removed one as it was');
 });
 
 t.test('a leader that demotes itself returns itself as a learner', async (t) => {
@@ -146,4 +146,22 @@ t.test('the warning about a silent manager gives its name', async (t) => {
     (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
     containing(`Manager ${faulty.config.name} does not respond`),
   );
+});
+
+t.test('a manager has the same role in every list', async (t) => {
+  const { sim, healthy } = await open();
+  const { name } = healthy.config;
+  for (const [route, role] of [
+    ['demoteManager', 'learner'],
+    ['promoteManager', 'follower'],
+  ] as const) {
+    await sim.wait(sim.call(sim.leader, route, { params: { id: name } }));
+    await sim.elapse(5000);
+    const membership = await sim.wait(sim.call(sim.leader, 'listManagers', {}));
+    const cluster = await sim.wait(sim.call(sim.leader, 'getCluster', {}));
+    for (const { managers } of [membership, cluster])
+      t.equal(managers.find((each) => each.name === name)?.role, role);
+    const own = sim.call(healthy, 'getCluster', { query: { consistency: 'stale' } });
+    t.equal((await sim.wait(own)).role, role, 'its own view');
+  }
 });

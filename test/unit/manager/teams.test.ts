@@ -586,7 +586,9 @@ t.test(
     const program = await admin.submit({ run: { type: 'exec', argv: ['true'] }, ...options });
     const foreign = await admin.submit(FOREIGN, 3, { ...options, queue: FOREIGN, unique: 'kept' });
     const members = await admin.managers.list();
-    const [first, other] = ['leader', 'voter'].map((is) => members.find(({ role }) => role === is));
+    const [first, other] = ['leader', 'follower'].map((is) =>
+      members.find(({ role }) => role === is),
+    );
     await admin.managers.transferLeadership(other?.name as string);
     await worker.setSlots(2);
     t.match(await admin.nodes.get('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });

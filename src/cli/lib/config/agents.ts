@@ -1,6 +1,6 @@
 /** How commands find an agent on this machine, with its token. */
 import { once } from 'node:events';
-import { existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
 import { join, resolve } from 'node:path';
 import { readLinkText, writeLinkText } from '../../../../system/entries.js';
@@ -11,7 +11,9 @@ import {
   isRunning,
   isServing,
   readAccess,
+  toRealPath,
 } from '../../../agent/files.js';
+import { QuorateError } from '../../../protocol/errors.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
 import { configDirectory } from '../contexts.js';
 import { UsageError } from '../exit.js';
@@ -73,6 +75,57 @@ export function findAgents(): string[] {
 
 /** The agents that serve their address. Another user may listen on the port of any other. */
 export const findRunningAgents = (): string[] => findAgents().filter(isServing);
+
+/** At most this many folders of each level are searched, so that a command starts quickly. */
+const MAX_FOLDERS = 500;
+
+function listFolders(parent: string): string[] {
+  try {
+    return readdirSync(parent, { withFileTypes: true })
+      .filter((entry) => !entry.isFile() && !['node_modules', '.git'].includes(entry.name))
+      .map(({ name }) => `${parent}/${name}`);
+  } catch {
+    return [];
+  }
+}
+
+/**
+ * The data directories of agents, running or not, that are `folder` or lie in it. In the folder of
+ * a project they may lie one level deeper. Those of other users are left out: in a shared folder,
+ * anybody could otherwise direct commands to an address of their choice.
+ */
+export function findLocalAgents(folder = '.'): string[] {
+  const inside = listFolders(folder).slice(0, MAX_FOLDERS);
+  const deeper = existsSync(join(folder, 'package.json')) ? inside.flatMap(listFolders) : [];
+  return [folder, ...inside, ...deeper.slice(0, MAX_FOLDERS)].filter(
+    (dataDir) =>
+      existsSync(join(getAgentFolder(dataDir), 'address')) &&
+      // Windows has no user ids, and reports 0 as the owner of every file.
+      [dataDir, getAgentFolder(dataDir)].every(
+        (path) => lstatSync(path, { throwIfNoEntry: false })?.uid === (process.getuid?.() ?? 0),
+      ),
+  );
+}
+
+/** The running one of `findLocalAgents`, if any. Throws a UsageError if several run. */
+export function chooseLocalAgent(folder = '.'): string | undefined {
+  const running = findLocalAgents(folder).filter(isServing);
+  if (new Set(running.map(toRealPath)).size > 1)
+    throw new UsageError(
+      `several agents run in this folder: choose one with ${running.map((each) => `--managers ${each}`).join(' or ')}`,
+    );
+  return running[0];
+}
+
+/** Throws QuorateError noLeader if nothing listens at `address`, and an agent of `folder` has stopped. */
+export async function refuseStoppedAgent(address: string, folder = '.'): Promise<void> {
+  const stopped = findLocalAgents(folder).filter((dataDir) => !isServing(dataDir));
+  if (stopped.length === 0 || (await isListening(address))) return;
+  throw new QuorateError(
+    'noLeader',
+    `the agent of ${stopped.join(' or ')} is not running, and nothing listens at ${address}. Start the agent or the program that contains it, or name other managers with --managers`,
+  );
+}
 
 /**
  * Waits up to `timeoutMs` while the agent that `managers` may mean is starting, as it is in the

@@ -4,6 +4,8 @@ import { Choice, Field, Form } from '../../components/form.js';
 import { linkTo, navigate } from '../../router.js';
 import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
+import { count } from '../../text.js';
+import type { CountTasks } from './total.js';
 
 const PENDING_TITLES: { readonly [Name in PendingFilter]: string } = {
   backlog: 'backlog',
@@ -23,35 +25,42 @@ const TABS: readonly (readonly [title: string, state?: string, pendingReason?: P
   ['Backlog', 'pending', 'backlog'],
   ['Due later', 'pending', 'scheduled'],
   ['Retrying', 'pending', 'backoff'],
+  ['Suspended', 'pending', 'suspended'],
   ['Running', 'running'],
   ['Failed', 'failed'],
 ];
 
 /** Links to the most used states, which keep the other filters. */
-export const StateTabs = ({ filter }: { readonly filter: Filter }) => (
+export const StateTabs = ({
+  filter,
+  countTasks,
+}: {
+  readonly filter: Filter;
+  readonly countTasks: CountTasks;
+}) => (
   <nav class="tabs" aria-label="Common lists">
-    {TABS.map(([title, state, pendingReason]) => (
-      <a
-        key={title}
-        href={linkTo(['tasks'], { ...filter, state, pendingReason })}
-        aria-current={
-          state === filter.state && pendingReason === filter.pendingReason ? 'true' : undefined
-        }
-      >
-        {title}
-      </a>
-    ))}
+    {TABS.map(([title, state, pendingReason]) => {
+      const total = countTasks(state, pendingReason);
+      const isCurrent = state === filter.state && pendingReason === filter.pendingReason;
+      return (
+        <a
+          key={title}
+          href={linkTo(['tasks'], { ...filter, state, pendingReason })}
+          aria-current={isCurrent ? 'true' : undefined}
+        >
+          {title} {total !== null && <b>{count(total)}</b>}
+        </a>
+      );
+    })}
   </nav>
 );
 
 const PLACEHOLDERS: Filter = {
-  text: 'id, input, output, error',
   label: 'name=value',
   since: '2h or 2026-12-24 18:00',
   until: 'now',
 };
 const FIELDS: readonly FilterName[] = [
-  'text',
   'queue',
   'handler',
   'nodeId',
@@ -95,7 +104,7 @@ const STATE_TITLES = {
   ),
 };
 
-/** The filters in effect, each a link that removes it, and the folded form with all of them. */
+/** The search, a link that removes each filter in effect, and a folded form with the other filters. */
 export function FilterForm({
   filter,
   invalid,
@@ -116,6 +125,21 @@ export function FilterForm({
   return (
     <div class="task-filters">
       <div class="buttons">
+        <Form class="task-search" aria-label="Search" act={() => show(draft)}>
+          <input
+            type="text"
+            aria-label="Text to search for"
+            aria-invalid={invalid === 'text'}
+            placeholder="id, input, output or error"
+            autocapitalize="off"
+            spellcheck={false}
+            value={draft.text ?? ''}
+            onInput={({ currentTarget: { value } }) =>
+              setDraft((before) => ({ ...before, text: value }))
+            }
+          />
+          <button type="submit">Search</button>
+        </Form>
         <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
           Filters
         </button>

@@ -129,8 +129,12 @@ const versionView = ({
 /** repairing: a follower that does not vote now. */
 function getRole(replica: Replica, status: RaftStatus): string {
   if (replica.verifier.divergence !== null) return 'diverged';
-  return replica.repair !== null ? 'repairing' : status.role;
+  if (replica.repair !== null) return 'repairing';
+  return status.role === 'follower' ? getFollowerRole(status, status.id) : status.role;
 }
+
+const getFollowerRole = ({ configuration }: RaftStatus, id: RaftStatus['id']): string =>
+  configuration.voters.includes(id) ? 'follower' : 'learner';
 
 export function clusterView(
   { replica, config, version }: HandlersOptions,
@@ -144,7 +148,11 @@ export function clusterView(
     const progress = status.progress.find(({ server }) => server === member.id);
     const self = member.id === config.serverId;
     const other = (): string =>
-      status.leader === 0 ? 'unknown' : member.id === status.leader ? 'leader' : 'follower';
+      status.leader === 0
+        ? 'unknown'
+        : member.id === status.leader
+          ? 'leader'
+          : getFollowerRole(status, member.id);
     const role = self ? getRole(replica, status) : other();
     return {
       serverId: member.id,

@@ -186,5 +186,5 @@ function getRole(
   if (managers.some(({ replaces }) => replaces === entry.id)) return 'replaced';
   // A leader that demotes itself leads until the change is complete.
   if (!voters.includes(entry.id)) return 'learner';
-  return entry.id === self ? 'leader' : 'voter';
+  return entry.id === self ? 'leader' : 'follower';
 }

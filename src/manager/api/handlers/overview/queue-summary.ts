@@ -21,9 +21,14 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
   const { state, leadership } = replica;
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
+  const reasons = { scheduled: 0, backoff: 0, suspended: 0 };
   for (const [name, queue] of queues.byName) {
     if (!inScope(scope, name)) continue;
-    const delayed = queue.counts.scheduled + queue.counts.backoff + queue.counts.suspended;
+    const { scheduled, backoff, suspended } = queue.counts;
+    const delayed = scheduled + backoff + suspended;
+    reasons.scheduled += scheduled;
+    reasons.backoff += backoff;
+    reasons.suspended += suspended;
     pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
@@ -32,7 +37,7 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
   const listed = first.map(
     (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
   );
-  return { total, late, pending, listed };
+  return { total, late, pending, delayed: reasons, listed };
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */

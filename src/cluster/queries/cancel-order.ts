@@ -14,6 +14,11 @@ const LAST = Number.MAX_SAFE_INTEGER;
  * those that wait for it, and tasks that hold slots come last.
  */
 export class CancelOrder {
+  /**
+   * The workflows and parents whose cancel frees slots, and the pending tasks that must follow them.
+   * No order is safe for these, so `walk` yields them in a row, to be cancelled in one proposal.
+   */
+  readonly together = new Set<TaskEntry>();
   readonly #state: ClusterState;
   readonly #selected = new Set<TaskEntry>();
   readonly #byRank = new Map<number, TaskEntry[]>();
@@ -38,28 +43,67 @@ export class CancelOrder {
    * It yields null for other work, so that the caller can bound its time.
    */
   *walk(): Generator<TaskEntry | null, void> {
+    const busy = yield* this.#findBusy();
     const visited = new Set<TaskEntry>();
-    const active: TaskEntry[] = [];
+    /** The tasks of `together`, and others whose end could release one of those. */
+    const deferred = new Set<TaskEntry>();
+    const last: TaskEntry[] = [];
     for (const [, roots] of [...this.#byRank].sort(([a], [b]) => a - b)) {
       // The search is depth-first, without recursion because a chain can be very long. It passes
       // through tasks that are not selected, since those may end because of a selected one.
-      const path = [{ task: null as TaskEntry | null, waiters: roots.values() }];
+      const path = [{ task: null as TaskEntry | null, waiters: roots, next: 0 }];
       for (let top = path.at(-1); top !== undefined; top = path.at(-1)) {
-        const next = top.waiters.next().value;
+        yield null;
+        const next = top.waiters[top.next++];
         if (next !== undefined) {
           if (!visited.has(next))
-            path.push({ task: next, waiters: this.#listWaiters(next).values() });
+            path.push({ task: next, waiters: this.#listWaiters(next), next: 0 });
           visited.add(next);
-          yield null;
           continue;
         }
         path.pop();
-        if (top.task === null || !this.#selected.has(top.task)) yield null;
-        else if (top.task.status.state === 'pending') yield top.task;
-        else active.push(top.task);
+        const { task, waiters } = top;
+        if (task === null) continue;
+        if (waiters.some((each) => deferred.has(each))) deferred.add(task);
+        if (!this.#selected.has(task)) continue;
+        const isPending = task.status.state === 'pending';
+        const stopsOthers = this.#stopsOthers(task);
+        if (!isPending || busy.has(task.id) || this.#endsWithParent(task)) deferred.add(task);
+        if (!deferred.has(task)) yield task;
+        else if (stopsOthers || (isPending && !this.#endsWithParent(task))) this.together.add(task);
+        else last.push(task);
       }
     }
-    yield* active;
+    yield* this.together;
+    yield* last;
+  }
+
+  /** The ids of the workflows and parents below which a task holds a slot. */
+  *#findBusy(): Generator<null, Set<TaskId>> {
+    const { nodes, tasks } = this.#state;
+    const busy = new Set<TaskId>();
+    const getAbove = (id: TaskId): TaskId | undefined => {
+      const links = tasks.get(id)?.own.links;
+      return links?.parent ?? links?.owner;
+    };
+    for (const node of nodes.values())
+      for (const running of [...node.assigned.keys()]) {
+        for (let id = getAbove(running); id && !busy.has(id); id = getAbove(id)) busy.add(id);
+        yield null;
+      }
+    return busy;
+  }
+
+  #stopsOthers(task: TaskEntry): boolean {
+    return task.options.kind === 'workflow' || listOpenChildren(this.#state, task).length > 0;
+  }
+
+  /** Whether it is a child of a task of `together`, whose cancel keeps it from starting. */
+  #endsWithParent({ own: { links } }: TaskEntry): boolean {
+    const { tasks } = this.#state;
+    const owner = links?.parent && tasks.get(links.parent)?.own.links?.owner;
+    const parent = owner && tasks.get(owner);
+    return !!parent && this.together.has(parent) && !parent.status.cancelRequested;
   }
 
   /** Low priorities come first, because a task of a higher one may have reserved their node. */
@@ -67,11 +111,8 @@ export class CancelOrder {
     const state = this.#state;
     const node = state.graph.nodes.get(task.id);
     const workflow = node?.parent && state.tasks.get(node.parent.record.id);
-    // The cancel of a workflow or a parent stops running tasks, and a child brings its parent along.
-    const stopped = [task, ...listOpenChildren(state, task)];
-    if (workflow?.own.links?.owner !== undefined) stopped.push(workflow);
-    const entries = stopped.flatMap(({ id }) => state.graph.workflows.get(id) ?? []);
-    if (entries.length > 0) return entries.some(({ active }) => active > 0) ? LAST : LAST - 1;
+    // A workflow or a parent ends tasks of any priority, and a child brings its parent along.
+    if (this.#stopsOthers(task) || workflow?.own.links?.owner !== undefined) return LAST;
     const waitsForPlace = node !== undefined && node.waitingIndex >= 0;
     return waitsForPlace ? FIRST : task.options.priority;
   }

@@ -104,6 +104,56 @@ for (const [name, arrange] of Object.entries(WAITS))
     t.same(c.unfinished(), []);
   });
 
+for (const isSuspended of [true, false])
+  t.test(
+    `no child takes the slot of another that is cancelled (suspended: ${isSuspended})`,
+    async (t) => {
+      const c = await open();
+      const { sim } = c;
+      const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots: 4 }));
+      await c.submit(['a', 'b']);
+      await sim.elapse(50);
+      // Each parent has one child that runs, and a slice of children that wait for a slot.
+      const children = range('', MAX_SLICE_TASKS).map((_, n) => ({ run, delay: n && '1s' }));
+      const write = { seq: 1, entries: [{ kind: 'children', name: 'c', children }], values: [] };
+      for (const taskId of ['a', 'b']) {
+        const attempt = { taskId, epoch: c.status(taskId)?.epoch };
+        const items: object[] = [{ ...attempt, state: 'running', progress: null, write }];
+        if (isSuspended) items.push({ ...attempt, state: 'released', suspend: { length: 1 } });
+        await sim.wait(sim.report(sim.leader, 'n', session, items));
+      }
+      await sim.elapse(1100);
+      t.equal(c.status('a')?.state, isSuspended ? 'pending' : 'running');
+      const { state } = sim.leader.replica;
+      const { epoch } = state;
+      const end = await c.toEnd('cancelTasks', { filter: { queue: 'work' }, force: true });
+      t.equal(state.epoch, epoch, 'nothing was assigned');
+      t.same([end.changed, c.unfinished()], [2 + 2 * MAX_SLICE_TASKS, []]);
+      for (const id of ['a', 'b']) t.equal(c.status(id)?.state, 'cancelled');
+    },
+  );
+
+t.test('more running workflows than fit a slice are cancelled without a start', async (t) => {
+  const c = await open();
+  const ids = range('w', MAX_SLICE_TASKS + 1);
+  await c.sim.wait(c.sim.register(c.sim.leader, 'n', { slots: ids.length }));
+  const tasks = [
+    { id: 'runs', run },
+    { id: 'waits', run, delay: '2s' },
+  ];
+  await c.sim.wait(
+    Promise.all(
+      ids.map((id) => c.sim.call(c.sim.leader, 'submitWorkflow', { body: { id, tasks } })),
+    ),
+  );
+  await c.sim.elapse(2100);
+  const { state } = c.sim.leader.replica;
+  t.equal(state.epoch, ids.length);
+  await c.toEnd('cancelTasks', { filter: { kind: 'workflow' }, force: true });
+  await c.sim.until(() => state.tasks.size === 0, 'the end of all');
+  t.equal(state.epoch, ids.length, 'nothing was assigned');
+});
+
 t.test('a cancel and a retry continue after a failover that lost a response', async (t) => {
   const c = await open(3);
   const ids = range('t', MAX_SLICE_TASKS + 20);

@@ -20,6 +20,8 @@ export interface Target {
   readonly id: TaskId;
   /** The size of the task, which its command writes again. */
   readonly bytes: number;
+  /** Whether the next task should be in the same slice, even if that is full. */
+  readonly extendsSlice?: boolean;
   /** Looks at the task just before its proposal. Returns a verdict if it needs no command. */
   decide(): Command | Verdict;
   onRejected?(error: QuorateError): void;
@@ -63,6 +65,8 @@ const MAX_SEARCH_MS = 500;
 export const MAX_SLICE_TASKS = 500;
 const MAX_SLICE_BYTES = 512 << 10;
 const MAX_SLICE_VISITS = 20_000;
+/** A slice that is extended has this many times those limits. */
+const EXTENSION = 8;
 /** Further rejections are only counted. */
 const MAX_LISTED_REJECTIONS = 100;
 
@@ -199,12 +203,14 @@ const isCommand = (decision: Command | Verdict): decision is Command =>
 function takeSlice(targets: Plan['targets']): Target[] {
   const slice: Target[] = [];
   let bytes = 0;
-  for (let visits = 0; visits < MAX_SLICE_VISITS; visits++) {
+  let scale = 1;
+  for (let visits = 0; visits < scale * MAX_SLICE_VISITS; visits++) {
     const { done, value } = targets.next();
     if (done === true) break;
     if (value === null) continue;
     bytes += value.bytes;
-    if (slice.push(value) === MAX_SLICE_TASKS || bytes >= MAX_SLICE_BYTES) break;
+    scale = value.extendsSlice === true ? EXTENSION : 1;
+    if (slice.push(value) >= scale * MAX_SLICE_TASKS || bytes >= scale * MAX_SLICE_BYTES) break;
   }
   return slice;
 }

@@ -10,7 +10,11 @@ const RULES = '\n# The data and keys of Quorate must not be committed.\n*\n!/.gi
 export function ignoreInGit(directory: string): void {
   const { O_RDWR, O_APPEND, O_CREAT, O_NOFOLLOW } = constants;
   try {
-    const file = openSync(join(directory, '.gitignore'), O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW);
+    const file = openSync(
+      join(directory, '.gitignore'),
+      O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW,
+      0o600,
+    );
     try {
       if (!/^\*$/m.test(readFileSync(file, 'utf8'))) writeSync(file, RULES);
     } finally {

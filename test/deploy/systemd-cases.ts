@@ -105,7 +105,12 @@ await t.test(
   'the commands of docs/operations/deploy.md start a manager and a worker',
   async (t) => {
     await guest.waitForBoot();
-    for (const script of [install, startManager, startWorker]) await guest.sh(script);
+    // An emulated manager can take longer to start than a command waits by default.
+    const patiently = startManager.replaceAll(
+      /^quorate (login|tokens) .*/gm,
+      '$& --request-timeout 5m',
+    );
+    for (const script of [install, patiently, startWorker]) await guest.sh(script);
     const token = await guest.sh('cat admin-token');
     client = new QuorateClient({
       managers: [`https://${GUEST_ADDRESS}:7101`],

@@ -86,7 +86,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} makes backups, and the newest is {{ humanizeDuration $value }} old'
+          summary: 'Cluster {{ $labels.cluster }} makes backups, and {{ if gt $value 1e9 }}none has succeeded{{ else }}the newest is {{ humanizeDuration $value }} old{{ end }}'
           runbook_url: docs/operations/runbook.md#quoratebackupoverdue
       - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6
@@ -240,9 +240,7 @@ groups:
     rules:
       # A node whose worker was stopped is not counted: only silence makes a node lost.
       - alert: QuorateNodesLost
-        expr: >-
-          max by (cluster) (quorate_nodes{state="lost"}) > 0
-          and sum by (cluster) (increase(quorate_nodes_lost_total[6h])) > 0
+        expr: max by (cluster) (quorate_nodes{state="lost"}) > 0
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -366,7 +366,6 @@ tests:
     input_series:
       - *healthy
       - { series: 'quorate_nodes{cluster="c", component="manager", name="m1", state="lost"}', values: '0x9 1x20 0x40' }
-      - { series: 'quorate_nodes_lost_total{cluster="c", component="manager", name="m1"}', values: '0x9 1x100' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 8m
@@ -454,7 +453,6 @@ tests:
       - { series: 'quorate_http_requests_total{cluster="c", component="manager", name="m2", route="submitTasks", class="2xx"}', values: '0+100x100' }
       - { series: 'quorate_http_requests_total{cluster="c", component="manager", name="m2", route="submitTasks", class="5xx"}', values: '0x9 20x9 40x9 60x60' }
       - { series: 'quorate_nodes{cluster="c", component="manager", name="m2", state="lost"}', values: '0x100' }
-      - { series: 'quorate_nodes_lost_total{cluster="c", component="manager", name="m2"}', values: '0x100' }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m30s, exp_samples: [] }
@@ -545,8 +543,7 @@ tests:
       - { series: 'quorate_worker_registered{cluster="c", component="worker", name="w2"}', values: '1x9 stale' }
       - { series: 'quorate_worker_registered{cluster="c", component="worker", name="w3"}', values: '1x9 0 stale' }
       - { series: 'quorate_nodes{cluster="c", component="manager", name="m1", state="ready"}', values: '3x9 1x60' }
-      - { series: 'quorate_nodes{cluster="c", component="manager", name="m1", state="lost"}', values: '0x9 1x60' }
-      - { series: 'quorate_nodes_lost_total{cluster="c", component="manager", name="m1"}', values: '0x100' }
+      - { series: 'quorate_nodes{cluster="c", component="manager", name="m1", state="stopped"}', values: '0x9 1x60' }
       - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x60' }
       - { series: 'up{cluster="c", component="manager", name="m2"}', values: '1x9 0 stale' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m1"}', values: '1x60' }

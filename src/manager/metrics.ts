@@ -1,6 +1,5 @@
 import { X509Certificate } from 'node:crypto';
 import { findDegradedNodes, findSlowedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
-import { statfs } from 'node:fs/promises';
 import type { Histogram } from '../metrics/histogram.js';
 import type { Replies } from './api/http/replies.js';
 import type { Clock } from '../shared/clock.js';
@@ -42,8 +41,9 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const toSamples = (label: string, values: { readonly [name: string]: number }): Sample[] =>
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
-  // A diverged manager holds a wrong state. Zero would be wrong there too.
-  const lacksState = (): boolean => replica.verifier.divergence !== null;
+  // A diverged manager holds a wrong state, and one without a leader an old one, which would win a
+  // query's `max` over the current figures of the others. Zero would be wrong there too.
+  const lacksState = (): boolean => replica.verifier.divergence !== null || replica.leaderId === 0;
   gauge('tasks', 'Jobs by state; finished ones as long as they are kept', ['state'], () =>
     lacksState()
       ? []
@@ -61,12 +61,18 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addQueueMetrics(page, replica);
   addServiceMetrics(page, replica);
   addNodeMetrics(page, replica);
-  gauge('nodes', 'Nodes by state', ['state'], () => {
-    if (lacksState()) return [];
-    const counts = { ready: 0, draining: 0, lost: 0 };
-    for (const node of replica.state.nodes.values()) counts[node.state] += 1;
-    return toSamples('state', counts);
-  });
+  gauge(
+    'nodes',
+    'Nodes by state; a lost node that was drained or shutting down counts as stopped',
+    ['state'],
+    () => {
+      if (lacksState()) return [];
+      const counts = { ready: 0, draining: 0, lost: 0, stopped: 0 };
+      for (const { state, draining, stopping } of replica.state.nodes.values())
+        counts[state === 'lost' && (draining || stopping) ? 'stopped' : state] += 1;
+      return toSamples('state', counts);
+    },
+  );
   gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout', () =>
     lacksState() ? [] : findStuckTasks(replica.state).length,
   );
@@ -117,7 +123,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
         }),
   );
   gauge('state_revision', 'The log index of the last applied command', () =>
-    lacksState() ? [] : replica.state.revision,
+    replica.verifier.divergence !== null ? [] : replica.state.revision,
   );
 
   const { verifier } = replica;
@@ -289,14 +295,13 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     ['outcome'],
     () => toSamples('outcome', leaderCounts.workflows),
   );
-  gauge('workflows_unfinished', 'Workflows and arrays that have not finished', [], () => [
-    [{}, replica.state.graph.workflows.size],
-  ]);
+  gauge('workflows_unfinished', 'Workflows and arrays that have not finished', () =>
+    lacksState() ? [] : replica.state.graph.workflows.size,
+  );
   gauge(
     'workflow_updates_pending',
     'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
-    [],
-    () => [[{}, replica.state.graph.pendingWork.items.length]],
+    () => (lacksState() ? [] : replica.state.graph.pendingWork.items.length),
   );
   counter(
     'schedule_runs_skipped_total',
@@ -309,7 +314,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     `1 for each schedule that no longer succeeds; those beyond ${MAX_NAMED_SCHEDULES} are counted as (others)`,
     ['schedule'],
     () => {
-      if (verifier.divergence !== null) return [];
+      if (lacksState()) return [];
       const { failing } = replica.state.schedules;
       const ids = Array.from(failing, ({ id }) => id).sort();
       const samples = ids
@@ -364,14 +369,16 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () => replica.stats.storage.entryBytes,
   );
   counter('storage_entries_total', 'Log entries written', () => replica.stats.storage.entries);
-  gauge('storage_free_bytes', 'Free space where the data directory is', async () => {
-    const { bavail, bsize } = await statfs(replica.config.directory);
-    return bavail * bsize;
-  });
-  gauge('storage_size_bytes', 'All space where the data directory is', async () => {
-    const { blocks, bsize } = await statfs(replica.config.directory);
-    return blocks * bsize;
-  });
+  gauge(
+    'storage_free_bytes',
+    'Free space where the data directory is',
+    () => disk.space?.freeBytes ?? [],
+  );
+  gauge(
+    'storage_size_bytes',
+    'All space where the data directory is',
+    () => disk.space?.sizeBytes ?? [],
+  );
   gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>
     replica.admission.disksNearlyFull ? 1 : 0,
   );
@@ -386,10 +393,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
 
   gauge(
     'clock_offset_seconds',
-    "How far this machine's clock is ahead of the median of the managers' clocks; none while they do not agree",
+    "How far this machine's clock is ahead of the median of the managers' clocks",
     () => {
-      const { clockOffsetMs } = replica.monitor;
-      return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
+      const { voters } = replica.status().configuration;
+      const median = replica.monitor.machines.clocks.median(voters, clock.nowMs());
+      return median === null ? [] : (clock.wallMs() - median) / 1000;
     },
   );
   gauge(

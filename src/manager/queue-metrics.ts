@@ -1,4 +1,4 @@
-import { listQueueNames } from '../cluster/queries/queues.js';
+import { countDemand, listQueueNames } from '../cluster/queries/queues.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { MetricsPage, Sample } from '../metrics/page.js';
 import { handlerOf } from '../model/model.js';
@@ -55,6 +55,20 @@ export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void 
     'Pending tasks by queue and reason; on the leader only',
     ['queue', 'reason'],
     sumBy('reason', 'pendingReasons'),
+  );
+  gauge(
+    'queue_demand_tasks',
+    'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
+    ['queue'],
+    () => {
+      const nowMs = replica.clusterMs();
+      return read().map(
+        ([queue, views]): Sample => [
+          { queue },
+          views.reduce((sum, { name }) => sum + countDemand(replica.state, name, nowMs), 0),
+        ],
+      );
+    },
   );
   gauge(
     'queue_oldest_due_age_seconds',

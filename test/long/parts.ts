@@ -8,6 +8,7 @@ import type { Part } from './run.js';
 const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
 const ETCD_TEST = 'dist/test/e2e/etcd.long.js';
+const QUERIES_TEST = 'dist/test/queries/queries.long.js';
 const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
@@ -223,6 +224,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, DASHBOARD_TEST],
   },
   {
+    name: 'queries',
+    what: 'promtool evaluates every published alert and query on the metrics of the situation that it is for',
+    args: [...TEST, QUERIES_TEST],
+  },
+  {
     name: 'long-tests',
     what: 'every other test file whose name ends in .long.ts',
     args: [...TEST, ...findFiles('.long.js').filter((file) => !hasOwnPart(file))],
@@ -280,5 +286,5 @@ function findFiles(ending: string, folder = 'dist/test'): string[] {
 
 function hasOwnPart(file: string): boolean {
   const files = [ETCD_TEST, DASHBOARD_TEST, TRAEFIK_TEST, SHOP_TEST, README_TEST, TUTORIAL_TEST];
-  return [...files, GITEA_TEST, ...RANDOM_CALL_TESTS].includes(file);
+  return [...files, GITEA_TEST, QUERIES_TEST, ...RANDOM_CALL_TESTS].includes(file);
 }

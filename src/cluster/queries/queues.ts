@@ -1,8 +1,14 @@
 import { getNodeReason } from './avoid.js';
-import { PENDING_REASONS, type PendingReason, QUEUE_SETTINGS } from '../../model/queue.js';
+import { countAllowed } from '../../model/rate.js';
+import {
+  getGroupLimits,
+  PENDING_REASONS,
+  type PendingReason,
+  QUEUE_SETTINGS,
+} from '../../model/queue.js';
 import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { QueueEntry, SchedulingClass } from '../state/entries.js';
+import type { GroupEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
 import { findHold, findQueueHold } from '../state/queues/holds.js';
 import { ALL_TASKS, isPaused } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
@@ -74,4 +80,40 @@ function countReasons(
       if (task.schedulingClass.queueEntry === queue)
         reasons[findHold(state, task, nowMs)?.reason ?? nodeReason(task.schedulingClass)]++;
   return reasons;
+}
+
+const NO_CHANGES = { starts: [], ends: 0 };
+/** Bounds the work of one call. The due tasks of further groups count as if they could start. */
+const MAX_COUNTED_GROUPS = 10_000;
+
+/**
+ * How many of the queue's tasks would run now if there were enough nodes. A backlog that waits only
+ * for a limit counts as at least 1, because it needs a node as soon as the limit allows a start.
+ */
+export function countDemand(state: ClusterState, name: string, nowMs: ClusterTime): number {
+  const queue = state.queues.byName.get(name);
+  if (queue === undefined) return 0;
+  const { active, due, heldUntil, settings } = queue;
+  if (due.size === 0 || isPaused(state.paused, name)) return active;
+  const allowed = heldUntil > nowMs ? 0 : countAllowed(settings, queue, NO_CHANGES, nowMs);
+  const starts = allowed > 0 ? Math.min(allowed, due.size - countHeldByGroups(queue, nowMs)) : 0;
+  return Math.max(1, active + starts);
+}
+
+/** The due tasks that their groups would still hold back after all allowed starts. */
+function countHeldByGroups({ classes, settings }: QueueEntry, nowMs: ClusterTime): number {
+  let held = 0;
+  const open = new Set<GroupEntry>();
+  for (const { heldByGroup, openLanes } of classes) {
+    held += heldByGroup;
+    // An ordered group already holds back all tasks but its first.
+    if (settings.ordered) continue;
+    for (const { group } of openLanes.items.slice(0, MAX_COUNTED_GROUPS - open.size))
+      open.add(group);
+  }
+  for (const group of open) {
+    const allowed = countAllowed(getGroupLimits(settings, group.name), group, NO_CHANGES, nowMs);
+    held += Math.max(0, group.due - allowed);
+  }
+  return held;
 }

@@ -42,19 +42,28 @@ export class WallClocks {
 
   /** The median of these managers' clocks, or null unless a majority is known and agrees. */
   date(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
-    const times = managers
-      .map((server) => this.wallMs(server, nowMs))
-      .filter((wallMs) => wallMs !== null)
-      .sort((a, b) => a - b);
+    const times = this.#readSorted(managers, nowMs);
     const majority = Math.floor(managers.length / 2) + 1;
     const agree = times.some(
       (wallMs, index) =>
         (times[index + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= MAX_CLOCK_SKEW_MS,
     );
     // The median is within the majority that agrees.
-    return agree
-      ? ((times[(times.length - 1) >> 1] as number) + (times[times.length >> 1] as number)) / 2
-      : null;
+    return agree ? this.median(managers, nowMs) : null;
+  }
+
+  /** The median of the clocks that are known, whether they agree or not, or null if none is. */
+  median(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
+    const times = this.#readSorted(managers, nowMs);
+    if (times.length === 0) return null;
+    return ((times[(times.length - 1) >> 1] as number) + (times[times.length >> 1] as number)) / 2;
+  }
+
+  #readSorted(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime[] {
+    return managers
+      .map((server) => this.wallMs(server, nowMs))
+      .filter((wallMs) => wallMs !== null)
+      .sort((a, b) => a - b);
   }
 
   /** The clocks that differ from the date that a majority agrees on. */

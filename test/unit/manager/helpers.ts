@@ -10,6 +10,8 @@ import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import type { DivergenceStore } from '../../../src/manager/replica/parts.js';
+import type { Histogram } from '../../../src/metrics/histogram.js';
+import { timedStorage } from '../../../src/manager/timed-storage.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
   HandoffState,
@@ -54,6 +56,8 @@ export interface VirtualClusterOptions {
   readonly limits?: Partial<Limits>;
   readonly raft?: Partial<RaftOptions>;
   readonly writeMs?: (id: number) => number;
+  /** Returns the histogram for the writes of a manager that starts. */
+  readonly timeWrites?: (id: number) => Histogram;
   readonly seed?: number;
   /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
@@ -181,9 +185,10 @@ export class VirtualCluster {
     for (const { config } of this.managers)
       directory.versions.record(config.serverId, getNewestVersion(directory.versions.own));
     manager.fatal = null;
+    const writeSeconds = this.#options.timeWrites?.(manager.id);
     manager.replica = new Replica({
       config: manager.config,
-      storage,
+      storage: writeSeconds ? timedStorage(storage, process.clock, writeSeconds) : storage,
       transport,
       members: directory,
       clock: process.clock,

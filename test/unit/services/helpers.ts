@@ -57,7 +57,7 @@ export class ServiceCluster {
   readonly hosts = new Map<string, ApplicationHosts>();
   readonly #silent = new Map<string, FakeWorker>();
 
-  private constructor(sim: VirtualCluster) {
+  constructor(sim: VirtualCluster) {
     this.sim = sim;
   }
 

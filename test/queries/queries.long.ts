@@ -1,0 +1,513 @@
+/** Every published alert and query, on the metrics that the product gives in its situation. */
+import { execFileSync } from 'node:child_process';
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { QuorateClient } from '../../src/client/index.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { Worker } from '../../src/worker/worker.js';
+import { temporary } from '../e2e/cluster.js';
+import t from '../exact-tap.js';
+import {
+  running,
+  type VirtualClusterOptions,
+  type VirtualManager,
+} from '../unit/manager/helpers.js';
+import { InProcessCluster } from '../unit/manager/in-process.js';
+import { freePort, until } from '../unit/manager/process-helpers.js';
+import { panels } from './published.js';
+import { Recording, SCRAPE_MS, type Target, untested } from './recording.js';
+import { JOB, ScrapedCluster } from './scraped-cluster.js';
+
+t.setTimeout(0);
+
+const THREE = { managers: 3 };
+const WORKERS = 'guides/queues.md';
+const about = (value: number) => [0.9 * value, 1.1 * value] as const;
+
+/** Each story begins after a healthy minute. */
+function situation(
+  name: string,
+  options: VirtualClusterOptions,
+  story: (cluster: ScrapedCluster, seen: Recording, follower: VirtualManager) => Promise<void>,
+): void {
+  t.test(name, async (t) => {
+    const cluster = await ScrapedCluster.start(options);
+    await cluster.run(1);
+    await story(cluster, cluster.recording, cluster.sim.followers[0] as VirtualManager);
+    cluster.recording.verify(t);
+  });
+}
+
+function isolate({ sim }: ScrapedCluster, { config }: VirtualManager): void {
+  for (const other of sim.managers) sim.network.cutBoth(config.name, other.config.name);
+}
+
+t.test('a tile shows the present, and is not green without data', async (t) => {
+  for (const { title, targets, fieldConfig } of panels.filter(({ type }) => type === 'stat')) {
+    t.match(targets, [{ instant: true }], title);
+    t.match(fieldConfig.defaults.thresholds.steps[0]?.color, /^(red|text)$/, title);
+  }
+});
+
+situation('the managers go down one by one', THREE, async (cluster, seen, follower) => {
+  const { sim } = cluster;
+  await cluster.submit(4);
+  await cluster.run(1);
+  seen.shows({
+    Leader: 1,
+    'Managers up': 3,
+    'Who leads': 1,
+    'Tasks pending': 4,
+    'Leadership moved': null,
+  });
+  sim.crash(sim.leader);
+  await cluster.run(0.5);
+  seen.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
+  await cluster.run(4);
+  seen.fires('ManagerDown');
+  for (const manager of sim.managers) if (manager.up && manager !== follower) sim.crash(manager);
+  await cluster.run(2);
+  seen.fires('ManagerDown', 'NoLeader');
+  seen.shows({ Leader: 0, 'Managers up': 1 });
+  sim.crash(follower);
+  await cluster.run(0.5);
+  seen.fires('ManagerDown', 'NoLeader');
+  seen.shows({ Leader: 0, 'Managers up': 0, 'Nodes lost': null, 'Longest wait': null, Cluster: 1 });
+  // A Prometheus that restarts now finds no targets.
+  for (let count = 0; count < 6; count++) seen.add([]);
+  seen.fires('TargetsMissing');
+  seen.shows({ Leader: 0, 'Managers up': 0 });
+});
+
+situation('a rolling restart', THREE, async (cluster, seen) => {
+  for (const manager of cluster.sim.managers) {
+    cluster.sim.crash(manager);
+    await cluster.run(1.5);
+    await cluster.restart(manager);
+    await cluster.run(0.5);
+  }
+  await cluster.run(5);
+  seen.neverFired();
+});
+
+situation(
+  'a follower is cut off, and keeps an old backlog',
+  THREE,
+  async (cluster, seen, follower) => {
+    await cluster.submit(5);
+    await cluster.run(0.5);
+    isolate(cluster, follower);
+    await cluster.join('w1', 'a');
+    await cluster.run(16, () => cluster.send('submitTask', JOB, follower));
+    seen.fires('ManagerLagging', 'HighErrorRate');
+    seen.shows({
+      'Tasks pending': 0,
+      'Longest wait': 0,
+      'Replication lag': about(960),
+      'Errors per second': about(1),
+    });
+    cluster.sim.network.heal();
+    await cluster.run(6);
+    seen.fires();
+  },
+);
+
+situation('leaders keep losing their network', THREE, async (cluster, seen) => {
+  for (let count = 0; count < 8; count++) {
+    isolate(cluster, cluster.sim.leader);
+    await cluster.run(0.5);
+    cluster.sim.network.heal();
+    await cluster.run(0.5);
+  }
+  seen.fires('FrequentLeaderChanges');
+  seen.shows({ 'operations/runbook.md': about(8), 'operations/runbook.md #2': about(8) });
+});
+
+situation('a damaged manager reaches no peer', THREE, async (cluster, seen, follower) => {
+  const copy = follower.disk.copy();
+  for (let count = 0; count < 200; count++) await cluster.submit(1, { delay: '1d' });
+  cluster.sim.crash(follower);
+  follower.disk.restore(copy, 'database');
+  isolate(cluster, follower);
+  await cluster.restart(follower);
+  await cluster.submit(1, { delay: '1d' });
+  await cluster.run(11);
+  seen.fires('ManagerRepairing', 'ManagerLagging');
+  cluster.sim.network.heal();
+  await cluster.run(1);
+  seen.fires();
+});
+
+for (const [wrong, alert] of [
+  [1, 'StateDiverged'],
+  [2, 'StateMismatch'],
+] as const)
+  situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, seen) => {
+    for (const { id, replica } of cluster.sim.followers.slice(0, wrong)) {
+      const { recorder } = replica.state;
+      const recordTask = recorder.recordTask.bind(recorder);
+      recorder.recordTask = (task, before) => {
+        Object.assign(task, { submitted: { ...task.submitted, at: task.submitted.at + id } });
+        recordTask(task, before);
+      };
+    }
+    await cluster.submit(1);
+    await cluster.call('startVerification');
+    await cluster.run(3);
+    seen.fires(alert);
+  });
+
+situation('one clock is wrong, then no two agree', THREE, async (cluster, seen, follower) => {
+  follower.process.jumpWall(60_000);
+  await cluster.run(6);
+  seen.fires('ClockSkew');
+  seen.shows({ 'Clock offset': about(60) });
+  const { process } = cluster.sim.leader;
+  process.jumpWall(-60_000);
+  await cluster.run(6);
+  seen.fires('ClockSkew');
+  process.jumpWall(60_000);
+  follower.process.jumpWall(-60_000);
+  await cluster.run(1);
+  seen.fires();
+});
+
+situation('the state and the disk fill up', {}, async (cluster, seen) => {
+  await cluster.call('updateSettings', { body: { maxStateBytes: 1 << 20 } });
+  for (let count = 0; count < 3; count++) await cluster.submit(700);
+  cluster.sim.leader.freeBytes = 5e9;
+  await cluster.run(6);
+  seen.fires('StateNearlyFull', 'DiskFull');
+  seen.shows({ 'Free disk': 5e9 });
+});
+
+situation(
+  'a slow disk under load',
+  { writeMs: () => 700, limits: { maxPendingCommands: 2 } },
+  async (cluster, seen) => {
+    await cluster.run(12, () => {
+      for (let count = 0; count < 5; count++) cluster.send('submitTask', JOB);
+    });
+    seen.fires('DiskSlow', 'HighSubmitLatency', 'Overloaded');
+    seen.shows({
+      'Synced writes, p99': [0.7, 1],
+      'Request duration, p99': [0.7, 2],
+      'Errors per second #2': [2, 5],
+    });
+  },
+);
+
+situation('a manager is short of CPU', {}, async (cluster, seen) => {
+  const { process, replica } = cluster.sim.leader;
+  process.throttle(100, 900);
+  await cluster.run(11);
+  seen.fires('EventLoopSlow');
+  seen.shows({ 'Event loop delay': [0.2, 1] });
+  process.throttle(0, 0);
+  await cluster.run(1);
+  seen.fires();
+  let second = 0;
+  await cluster.run(6.5, async () => {
+    if (second++ % 10 > 0) return;
+    // A submit waits behind a report for three seconds.
+    void replica.work.yield('worker');
+    cluster.send('submitTask', JOB);
+    process.pause();
+    await cluster.sim.elapse(3000);
+    process.resume();
+  });
+  seen.fires('Overloaded');
+  seen.shows({ 'Errors per second #3': about(0.1) });
+});
+
+situation('tasks succeed, then fail', THREE, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  const work =
+    (...failing: string[]) =>
+    async () => {
+      await cluster.finish(...failing);
+      cluster.send('submitTask', { ...JOB, maxAttempts: 1 });
+    };
+  await cluster.run(6, work());
+  seen.neverFired();
+  seen.shows({
+    'Finished tasks per second': about(1),
+    'operations/metrics.md': about(1),
+    'Requests per second by route': about(1),
+    'Failures per second by handler': 0,
+    'Wait and run time': [0.0001, 0.1],
+    'Wait and run time #2': [0.9, 5],
+    'cluster:quorate_task_wait_duration_seconds:p95_10m': [0.0001, 0.1],
+    'cluster:quorate_task_run_duration_seconds:p95_10m': [0.9, 5],
+  });
+  await cluster.run(7, work('w1'));
+  seen.fires('HighTaskFailureRate');
+  seen.shows({ 'Failures per second by handler': about(1) });
+});
+
+situation('a backlog waits for slots', THREE, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.submit(400, { queue: 'sendEmail' });
+  await cluster.submit(50, { queue: 'sendEmail', delay: '1d' });
+  await cluster.run(16);
+  seen.fires('HighQueueLatency');
+  seen.shows({
+    [WORKERS]: 40,
+    'Nodes ready': 1,
+    'Tasks pending': 440,
+    'Unfinished tasks': 450,
+    'Backlog by queue': 390,
+    'Why the backlog waits': 390,
+    'Running by queue': 10,
+    'Longest wait': about(960),
+    'Longest wait by queue': about(960),
+  });
+  await cluster.call('pause', { body: {} });
+  await cluster.run(1.5);
+  seen.fires();
+  seen.shows({ [WORKERS]: 1 });
+});
+
+for (const [settings, workers] of [
+  [{ rateLimit: { max: 2, per: '1s' } }, 1],
+  [{ rateLimit: { max: 1, per: '1h' } }, 1],
+  [{ concurrency: 25 }, 3],
+  [{ ordered: true }, 2],
+  [{ perGroup: { concurrency: 2 } }, 4],
+  [{ perGroup: { rateLimit: { max: 1, per: '1h' } } }, 1],
+] as const)
+  situation(`autoscaling under ${JSON.stringify(settings)}`, THREE, async (cluster, seen) => {
+    await cluster.call('upsertQueue', { params: { id: 'sendEmail' }, body: settings });
+    await cluster.run(0.5);
+    seen.shows({ [WORKERS]: 0 });
+    await cluster.join('w1', 'a');
+    for (let group = 0; group < 20; group++)
+      await cluster.submit(20, { queue: 'sendEmail', group: `g${group}` });
+    // Under a rate limit the tasks are short, so that none may run at the time of a scrape.
+    const isShort = JSON.stringify(settings).includes('rateLimit');
+    await cluster.run(1.5, () => isShort && cluster.finish());
+    seen.shows({ [WORKERS]: workers });
+    cluster.kill('w1');
+    await cluster.run(2);
+    seen.shows({ [WORKERS]: workers });
+    for (const manager of cluster.sim.followers) cluster.sim.crash(manager);
+    await cluster.run(0.5);
+    seen.shows({ [WORKERS]: workers });
+    await cluster.run(1.5);
+    seen.shows({ [WORKERS]: null });
+  });
+
+situation('one node is drained and switched off, and another dies', {}, async (cluster, seen) => {
+  for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
+  await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
+  cluster.kill('w1');
+  await cluster.run(3);
+  seen.neverFired();
+  seen.shows({ 'Nodes lost': 0 });
+  cluster.kill('w2');
+  // The manager that has counted the loss restarts before the next scrape.
+  await cluster.elapse(10_000);
+  await cluster.restart(cluster.sim.leader);
+  await cluster.run(2);
+  seen.fires('NodesLost');
+  seen.shows({ 'Nodes lost': 1, 'Nodes ready': 0 });
+  await cluster.join('w2', 'a');
+  await cluster.run(0.5);
+  seen.fires();
+});
+
+situation('a node fails what another completes', {}, async (cluster, seen) => {
+  for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
+  await cluster.run(5, async () => {
+    await cluster.finish('w1');
+    await cluster.submit(2);
+  });
+  seen.fires('NodeDegraded');
+});
+
+situation('a task does not stop', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.submit(1, { id: 'hangs' });
+  await cluster.run(0.5);
+  cluster.holdsStops = true;
+  await cluster.call('cancelTask', { params: { id: 'hangs' }, body: {} });
+  for (const worker of cluster.workers.values())
+    for (const { taskId, epoch } of worker.attempts.values())
+      await cluster.report(worker, [{ ...(running(taskId, epoch) as object), stuck: {} }]);
+  await cluster.run(3);
+  seen.fires('TasksStuck');
+  await cluster.finish();
+  await cluster.run(0.5);
+  seen.fires();
+});
+
+situation('the task of a schedule hangs', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.call('upsertSchedule', {
+    body: { id: 'report', every: '10s', task: JOB },
+  });
+  await cluster.run(17);
+  seen.fires('ScheduleFailing');
+  seen.shows({ 'Failing schedules': 1, 'Skipped runs per minute': about(6) });
+  await cluster.run(1, () => cluster.finish());
+  seen.fires();
+});
+
+situation('workflows run', THREE, async (cluster, seen) => {
+  const submit = () =>
+    cluster.call('submitWorkflow', { body: { tasks: [{ id: 'only', ...JOB }] } });
+  await submit();
+  await cluster.run(0.5);
+  seen.shows({ 'Unfinished workflows': 1 });
+  await cluster.join('w1', 'a');
+  await cluster.run(3, () => cluster.finish().then(submit));
+  seen.shows({ 'Finished workflows per minute': about(60) });
+});
+
+situation('a service outgrows its node, and then keeps crashing', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a', 2);
+  await cluster.deploy('web', { replicas: 1 });
+  await cluster.scale('web', 5);
+  await cluster.run(11);
+  seen.fires('ServiceDegraded', 'ServiceBlocked');
+  seen.shows({
+    'Healthy instances': 2,
+    'Missing instances': 3,
+    'Services by latest rollout': 1,
+    'Services by latest rollout #2': 1,
+  });
+  await cluster.scale('web', 1);
+  await cluster.run(1);
+  seen.fires();
+  cluster.brokenNodeId = 'w1';
+  await cluster.finish('w1');
+  await cluster.run(30);
+  seen.fires('ServiceDown', 'ServiceCrashLooping');
+  seen.shows({ 'Instance failures per minute': [0.5, 2] });
+});
+
+situation('a bad release is rolled back', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.deploy('web', {});
+  await cluster.apply('web', { command: ['crash'] });
+  await cluster.run(5);
+  seen.fires('ServiceRolloutFailed');
+  await cluster.run(60);
+  seen.fires();
+});
+
+// The remaining situations need sockets or files. One scrape stands for several minutes of them.
+
+function hold(seen: Recording, minutes: number, ...targets: Target[]): void {
+  for (let ms = 0; ms < minutes * 60_000; ms += SCRAPE_MS) seen.add(targets);
+}
+
+async function scrapeManager(cluster: InProcessCluster): Promise<Target> {
+  const text = await (await cluster.at(1).metrics()).scrape();
+  // The speed and the free space of this machine must not raise an alert.
+  const page = text.replaceAll(/^quorate_(event_loop|storage|http)_.*/gm, '');
+  return { component: 'manager', name: 'm1', page };
+}
+
+t.test('a worker works, reaches no manager, and ends', async (t) => {
+  const cluster = await InProcessCluster.open(t);
+  const seen = new Recording(Date.now());
+  const port = await freePort();
+  const read = () =>
+    fetch(`http://127.0.0.1:${port}/metrics`).then(
+      (response) => response.text(),
+      () => null,
+    );
+  const record = async (minutes: number, sign: RegExp) => {
+    await until(async () => sign.test((await read()) ?? ''), String(sign));
+    hold(seen, minutes, await scrapeManager(cluster), {
+      component: 'worker',
+      name: 'w1',
+      page: await read(),
+    });
+  };
+  let release = () => {};
+  const startWorker = (address: string) => {
+    const worker = new Worker({
+      managers: [address],
+      capacity: { slots: 7 },
+      logger: silentLogger,
+      listenMetrics: { host: '127.0.0.1', port },
+      handlers: {
+        work: () =>
+          new Promise<void>((resolve) => {
+            release = resolve;
+          }),
+      },
+    });
+    worker.start().catch(() => {});
+    return cluster.closing(worker);
+  };
+  const worker = startWorker(cluster.addressOf(1));
+  await record(1, /^quorate_worker_registered 1/m);
+  await cluster.submit(1, [JOB]);
+  await record(1, /^quorate_worker_running 1/m);
+  seen.shows({ 'Slots in use': 1, 'Slots in use #2': 7, CPU: [1e-9, 2], Memory: [1e7, 1e10] });
+  release();
+  await worker.close();
+  const cutOff = startWorker(`http://127.0.0.1:${await freePort()}`);
+  await record(3, /^quorate_worker_registered 0/m);
+  seen.fires('WorkerNotConnected');
+  await cutOff.close();
+  await record(6, /^$/);
+  seen.fires('WorkerDown');
+  seen.verify(t);
+});
+
+t.test('backups cannot be written, then one is made, then no more', async (t) => {
+  const backupTo = join(temporary(t), 'backups');
+  writeFileSync(backupTo, '');
+  const cluster = await InProcessCluster.open(t, 1, { backupEvery: '1h', backupTo });
+  const client = cluster.closing(new QuorateClient({ managers: [cluster.addressOf(1)] }));
+  const seen = new Recording(Date.now());
+  await until(
+    async () => JSON.stringify(await client.cluster.getAlerts()).includes('backupFailing'),
+    'a failure',
+  );
+  hold(seen, 16, await scrapeManager(cluster));
+  seen.fires('BackupOverdue');
+  rmSync(backupTo);
+  await cluster.stop(1);
+  await cluster.start(1);
+  await until(
+    async () =>
+      /backups_total\{outcome="success"\} 1/.test((await scrapeManager(cluster)).page ?? ''),
+    'a backup',
+  );
+  const target = await scrapeManager(cluster);
+  hold(seen, 120, target);
+  seen.fires();
+  hold(seen, 90, target);
+  seen.fires('BackupOverdue');
+  seen.verify(t);
+});
+
+t.test('a certificate expires in five days', async (t) => {
+  const folder = temporary(t);
+  const [tlsCert, tlsKey] = [join(folder, 'certificate'), join(folder, 'key')];
+  const request = 'req -x509 -newkey rsa:2048 -nodes -days 5 -subj /CN=quorate.test'.split(' ');
+  execFileSync('openssl', [...request, '-out', tlsCert, '-keyout', tlsKey], { stdio: 'ignore' });
+  const cluster = await InProcessCluster.create(t, 1, { tls: true });
+  await cluster.init();
+  const seen = new Recording(Date.now());
+  for (const [flags, alerts] of [
+    [{}, []],
+    [{ tlsCert, tlsKey }, ['CertificateExpiring']],
+  ] as const) {
+    await cluster.start(1, flags);
+    await cluster.leads();
+    hold(seen, 61, await scrapeManager(cluster));
+    seen.fires(...alerts);
+    await cluster.stop(1);
+  }
+  seen.verify(t);
+});
+
+t.test('every published alert and query has a situation', async (t) => {
+  t.same([...untested], []);
+});

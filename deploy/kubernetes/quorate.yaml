@@ -78,10 +78,14 @@ spec:
           readinessProbe:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
             timeoutSeconds: 3
+          # A manager serves nothing until it has its certificate, and has verified every record on its disk. It gets an hour.
+          startupProbe:
+            httpGet: { path: /healthz, port: api, scheme: HTTPS }
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 720
           livenessProbe:
             httpGet: { path: /healthz, port: api, scheme: HTTPS }
-            # A joining manager serves nothing until it has its certificate.
-            initialDelaySeconds: 60
             timeoutSeconds: 5
             failureThreshold: 6
           securityContext: *restricted

@@ -333,6 +333,7 @@ export async function startManager(
       version,
       retire,
       ring: keyring,
+      backups,
     });
     const caller = {
       ...ANONYMOUS,

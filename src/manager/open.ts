@@ -4,6 +4,7 @@ import { PeerStore } from '../../storage/peer-book.js';
 import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
+import { requireOwner } from './bootstrap/owner.js';
 import { releaseReserveForStartup } from './disk-watch.js';
 import { systemRandom } from '../shared/random.js';
 import { parseAddressBook, hasJoined } from './members/address-book.js';
@@ -34,6 +35,7 @@ export async function openManager(
   { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
 ): Promise<RunningManager | null> {
   const { settings: configured, expected } = parseManagerOptions(flags);
+  requireOwner(configured.directory);
   await releaseReserveForStartup(configured.directory);
   const { settings, hints } = await isolateFromOrigin(
     configured,

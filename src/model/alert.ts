@@ -8,6 +8,7 @@ export const ALERT_LEVELS = {
   stateMismatch: 'bad',
   clockSkewed: 'warn',
   controllerDisabled: 'warn',
+  backupFailing: 'bad',
   diskLow: 'warn',
   snapshotTooLarge: 'bad',
   disksFull: 'bad',

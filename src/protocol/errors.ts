@@ -56,6 +56,7 @@ export const API_ERRORS = {
   upgradeUnfinished: { status: 409, title: 'The upgrade of the cluster is not finished' },
   membershipChangeInProgress: { status: 409, title: 'The membership is changing already' },
   quorumAtRisk: { status: 409, title: 'The cluster would lose its quorum' },
+  caInUse: { status: 409, title: 'An older CA is still in use' },
   wrongCluster: { status: 409, title: 'This is another cluster' },
   staleTimeline: { status: 409, title: 'This timeline of the cluster is over' },
   cursorExpired: { status: 410, title: 'The cursor belongs to another timeline' },

@@ -439,7 +439,14 @@ const ROWS = {
   },
   recordCertificate: { body: access.RecordCertificateBodySchema, response: RevisionSchema },
   rotateCa: { response: access.CaResponseSchema },
-  pruneCa: { response: access.CaResponseSchema },
+  pruneCa: {
+    query: Query({
+      force: Type.Enum(['true', 'false'], {
+        description: 'Also if that locks out managers, workers or tokens',
+      }),
+    }),
+    response: access.CaResponseSchema,
+  },
   listTokens: {
     response: Type.Object({ tokens: Type.Array(access.TokenViewSchema) }),
   },

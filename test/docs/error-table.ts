@@ -246,6 +246,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'Another change of the managers or the CA is in progress, or a leadership transfer failed',
     'Retry. `quorate managers` shows which manager lags',
   ],
+  caInUse: [
+    'api',
+    'Removing the older CAs could lock out managers, workers or the holders of tokens',
+    'The message names them. `quorate ca prune --force` locks them out',
+  ],
   quorumAtRisk: [
     'api',
     'Too few voting managers would be left',

@@ -368,7 +368,7 @@ async function rotateCa(): Promise<void> {
       ),
     'new certificates',
   );
-  await admin.ca.prune();
+  await admin.ca.prune({ force: true });
   await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
 }
 

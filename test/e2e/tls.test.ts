@@ -256,7 +256,8 @@ t.test(
       stderr: /your token names a CA that would be removed/,
     });
     const newer = { managers, env: { QUORATE_TOKEN_FILE: await make('admin', 'newer') } };
-    t.match(await cli(t, ['ca', 'prune'], newer), { code: 0 });
+    t.match(await cli(t, ['ca', 'prune'], newer), { code: 5, stderr: /caInUse.* nodes / });
+    t.match(await cli(t, ['ca', 'prune', '--force'], newer), { code: 0 });
     t.match(
       await worker.done,
       { code: 1, stderr: /\nerror \[certificateUntrusted\]: the managers reject this worker/ },

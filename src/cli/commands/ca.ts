@@ -30,12 +30,14 @@ export function command(): Command {
     createClusterCommand(
       'prune',
       'Remove all CAs but the newest. Tokens that name an older one cannot be used for a first contact any more.',
-    ).action((flags: ClusterFlags) =>
-      show(flags, async (client) => {
-        assertNoLockout(resolveTarget(flags).credentials, (await client.ca.get()).certificates);
-        return client.ca.prune();
-      }),
-    ),
+    )
+      .option('--force', 'also if that locks out managers, workers or tokens')
+      .action((flags: ClusterFlags & { readonly force?: boolean }) =>
+        show(flags, async (client) => {
+          assertNoLockout(resolveTarget(flags).credentials, (await client.ca.get()).certificates);
+          return client.ca.prune({ force: flags.force === true });
+        }),
+      ),
   );
   return ca;
 }

@@ -3,7 +3,8 @@ import { getStartCommand } from '../../agent/files.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
 import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
-import { createJoinIntent } from '../../manager/bootstrap/join-intent.js';
+import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.js';
+import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
@@ -38,6 +39,7 @@ export const command = (): Command =>
       try {
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
         const intent = await createJoinIntent(transport, first, systemRandom);
+        if (rejoin === true) await requireLeader(transport, first, systemClock);
         const aside = rejoin === true ? await retireDirectory(dataDir) : null;
         const directory = await prepareDirectory(dataDir, intent);
         if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);

@@ -27,9 +27,12 @@ export class CaApi {
   /**
    * Removes all CAs but the newest, and returns its certificate. Certificates that the others
    * signed are not trusted any more. Needs the role admin.
+   *
+   * @throws QuorateError caInUse if that could lock out a manager, worker or token, unless `force`
+   * is set.
    */
-  prune(): Promise<ResponseOf<'pruneCa'>> {
-    return this.#caller.request('pruneCa', {});
+  prune({ force = false }: { readonly force?: boolean } = {}): Promise<ResponseOf<'pruneCa'>> {
+    return this.#caller.request('pruneCa', { query: { force: `${force}` } });
   }
 
   /**

@@ -17,8 +17,12 @@ import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHeader } from './header.js';
 
-/** Limited, because deleted records keep their disk space while the snapshot is open. */
-export const MAX_BACKUP_MS = 600_000;
+/**
+ * A backup is stopped after a period in which it has read too little, because deleted records keep
+ * their disk space while the snapshot is open. A limit on the whole time would exclude large states.
+ */
+export const PROGRESS_PERIOD_MS = 600_000;
+export const MIN_BYTES_PER_PERIOD = 16 << 20;
 
 export interface BackupSource {
   readonly replica: Replica;
@@ -100,7 +104,7 @@ function createHeader(
 const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
   key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), cas: [] }) : value;
 
-/** Yields the chunks. Closes the snapshot after the last, or after MAX_BACKUP_MS even if unread. */
+/** Yields the chunks. Closes the snapshot after the last, or when the reader has stalled. */
 function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
   let reading = false;
@@ -110,22 +114,27 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
     await chunks.return?.();
     await snapshot.close();
   };
-  const timer = clock.after(MAX_BACKUP_MS, () => {
-    timedOut = true;
-    if (!reading) close().catch(() => undefined);
-  });
+  let bytesInPeriod = 0;
+  const checkProgress = (): void => {
+    timedOut = bytesInPeriod < MIN_BYTES_PER_PERIOD;
+    bytesInPeriod = 0;
+    if (!timedOut) timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
+    else if (!reading) close().catch(() => undefined);
+  };
+  let timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
   return (async function* () {
     try {
       for (;;) {
         if (timedOut)
           throw new QuorateError(
             'overloaded',
-            `the backup was stopped after ${MAX_BACKUP_MS / 60_000} minutes: write it to a faster disk or network`,
+            `the backup was stopped after ${PROGRESS_PERIOD_MS / 60_000} minutes with almost no progress: write it to a faster disk or network`,
           );
         reading = true;
         const { done, value } = await chunks.next();
         reading = false;
         if (done === true) return;
+        bytesInPeriod += value.length;
         yield value;
       }
     } finally {

@@ -6,7 +6,7 @@ import type { Logger } from '../../shared/logger.js';
 import type { WallTime } from '../../model/time.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
-import { type BackupSource, MAX_BACKUP_MS, createBackup } from './create.js';
+import { type BackupSource, PROGRESS_PERIOD_MS, createBackup } from './create.js';
 
 const CHECK_INTERVAL_MS = 10_000;
 const RETRY_MS = 60_000;
@@ -17,6 +17,8 @@ const SUFFIX = '.backup';
 export interface BackupStats {
   succeeded: number;
   failed: number;
+  /** Why the backup that is due has failed, or null. */
+  error: string | null;
   /** When the newest known backup was made, in milliseconds since 1970; null if there is none. */
   newestAt: WallTime | null;
 }
@@ -38,7 +40,7 @@ export function scheduleBackups(
   plan: BackupPlan,
 ): BackupSchedule {
   const { replica, clock, logger } = source;
-  const stats: BackupStats = { succeeded: 0, failed: 0, newestAt: null };
+  const stats: BackupStats = { succeeded: 0, failed: 0, error: null, newestAt: null };
   const prefix = `${replica.config.clusterId}-`;
   let stopping = false;
   let timer: Timer | null = null;
@@ -74,7 +76,7 @@ export function scheduleBackups(
       .slice(0, -plan.keep);
     // Partial files of crashed managers. Newer ones may still be in progress.
     const abandoned = (await listBackups(plan.directory, prefix, PART_SUFFIX)).filter(
-      ({ at }) => at < nowMs - 2 * MAX_BACKUP_MS,
+      ({ at }) => at < nowMs - 2 * PROGRESS_PERIOD_MS,
     );
     for (const { name } of [...old, ...abandoned])
       await fsp.rm(join(plan.directory, name), { force: true });
@@ -83,9 +85,11 @@ export function scheduleBackups(
     let retryMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
     try {
       await backUpIfDue();
+      stats.error = null;
     } catch (error) {
       if (!stopping) {
         stats.failed += 1;
+        stats.error = (error as Error).message;
         retryMs = Math.min(RETRY_MS, plan.everyMs);
         logger.log(
           'error',

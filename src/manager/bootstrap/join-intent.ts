@@ -1,10 +1,14 @@
 import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError, fromProblem } from '../../protocol/errors.js';
+import type { Clock } from '../../shared/clock.js';
 import { type Random, randomString } from '../../shared/random.js';
 import type { BootstrapIntent } from './bootstrapper.js';
 import { NO_INPUT } from '../shared/calls.js';
 
 const CALL_OPTIONS = { timeoutMs: 5000 };
+/** Long enough for an election. */
+const LEADER_WAIT_MS = 10_000;
+const LEADER_POLL_MS = 200;
 
 /** Creates the intent to join the cluster at `address`. Rejects with a QuorateError. */
 export async function createJoinIntent(
@@ -56,4 +60,24 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
       'permissionDenied',
       `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens create NAME --role manager`,
     );
+}
+
+/**
+ * Rejects with quorumAtRisk unless the cluster has a leader. A cluster without one may need the
+ * data that a rejoin moves aside, and cannot admit a new server.
+ */
+export async function requireLeader(
+  transport: Transport,
+  address: string,
+  clock: Clock,
+): Promise<void> {
+  for (const deadline = clock.nowMs() + LEADER_WAIT_MS; clock.nowMs() < deadline; ) {
+    const result = await transport.call(address, 'getLeader', NO_INPUT, CALL_OPTIONS);
+    if (result.kind === 'ok' && result.response.leader !== null) return;
+    await new Promise<void>((resolve) => clock.after(LEADER_POLL_MS, resolve));
+  }
+  throw new QuorateError(
+    'quorumAtRisk',
+    `the cluster at ${address} has no leader, and may need the data of this manager. Nothing was changed: start a majority of the managers on their old data, and let one rejoin at a time. If a majority is lost, run quorate recover first`,
+  );
 }

@@ -18,6 +18,7 @@ import { type Random, randomString, systemRandom } from '../../shared/random.js'
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
+import { requireOwner } from './owner.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 
 /** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
@@ -67,6 +68,7 @@ const UNREADABLE: Partial<Record<StorageError['code'], string>> = {
  */
 export async function retireDirectory(path: string): Promise<string | null> {
   const directory = resolve(path);
+  requireOwner(directory);
   const identity = await readIdentity(directory).catch((error: unknown) => {
     // Without a readable position file, the history of starts shows that this is a manager's data.
     const reason = error instanceof StorageError ? UNREADABLE[error.code] : undefined;

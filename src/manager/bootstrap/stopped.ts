@@ -11,6 +11,7 @@ import { readIdentity } from '../../../storage/peek.js';
 import { SALVAGE_ADVICE } from '../../../storage/record.js';
 import type { Storage } from '../../../storage/storage.js';
 import { ConfigError } from '../shared/config.js';
+import { requireOwner } from './owner.js';
 import { inspectRecoverable, type RecoveryCheck } from './timeline.js';
 
 /**
@@ -20,6 +21,7 @@ import { inspectRecoverable, type RecoveryCheck } from './timeline.js';
 export async function openStopped(
   directory: string,
 ): Promise<{ readonly storage: Storage } & Exclude<RecoveryCheck, { error: string }>> {
+  requireOwner(directory);
   const identity = await readIdentity(directory);
   if (identity === null)
     throw new ConfigError(

@@ -52,7 +52,7 @@ import type { Random } from '../../shared/random.js';
 
 const DAY_MS = 86_400_000;
 /** Certificates are valid from a day ago, so that machines whose clocks are behind accept them. */
-const BACKDATE_MS = DAY_MS;
+export const BACKDATE_MS = DAY_MS;
 const CA_TTL_MS = 30 * 365 * DAY_MS;
 export const CERTIFICATE_TTL_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';

@@ -30,7 +30,7 @@ type Exec = 'createExec' | 'continueExec';
 type ByPeople = Exclude<Change, Machine | Exec | 'createLogin' | 'deleteLogin'>;
 
 interface Operation {
-  readonly input: { readonly params?: unknown; readonly body?: unknown };
+  readonly input: { readonly params?: unknown; readonly query?: unknown; readonly body?: unknown };
   /** The expected change, as VERB KIND.STATE ID. */
   readonly told: string;
 }
@@ -135,7 +135,7 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     told: 'removeToken token.removed ci',
   },
   rotateCa: { input: {}, told: 'addCa ca.changed ' },
-  pruneCa: { input: {}, told: 'pruneCa ca.changed ' },
+  pruneCa: { input: { query: { force: 'true' } }, told: 'pruneCa ca.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: createRecoveryKey().publicKey } },
     told: 'setRecoveryKey recoveryKey.changed ',

@@ -10,7 +10,11 @@ import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { download } from '../../../src/client/http-call.js';
 import { openBackup, packBackup, saveBackup } from '../../../src/manager/backup/file.js';
 import { BACKUP_FORMAT, type BackupHeader } from '../../../src/manager/backup/header.js';
-import { MAX_BACKUP_MS, createBackup } from '../../../src/manager/backup/create.js';
+import {
+  PROGRESS_PERIOD_MS,
+  MIN_BYTES_PER_PERIOD,
+  createBackup,
+} from '../../../src/manager/backup/create.js';
 import { scheduleBackups } from '../../../src/manager/backup/schedule.js';
 import { ChecksumVerifier } from '../../../src/manager/backup/checksum.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
@@ -150,7 +154,7 @@ t.test(
     await createTestBackup('unread');
     const slow = await createTestBackup('slow');
     await slow.next();
-    await clock.advance(MAX_BACKUP_MS - 1);
+    await clock.advance(PROGRESS_PERIOD_MS - 1);
     t.same(closed, []);
     await clock.advance(1);
     await t.rejects(
@@ -160,6 +164,14 @@ t.test(
       { code: 'overloaded', message: /10 minutes/ },
     );
     t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
+
+    const large = await createTestBackup('large');
+    for (let bytes = 0; bytes < 1.1 * MIN_BYTES_PER_PERIOD; )
+      bytes += (await large.next()).value.length;
+    await clock.advance(PROGRESS_PERIOD_MS);
+    await large.next();
+    t.notOk(closed.includes('large'), 'a backup that makes progress may take longer');
+    await large.return?.();
   },
 );
 

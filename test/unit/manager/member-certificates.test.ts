@@ -434,7 +434,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
     'new certificates',
   );
   t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
-  await admin.ca.prune();
+  await admin.ca.prune({ force: true });
   await until(
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',

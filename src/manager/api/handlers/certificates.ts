@@ -22,6 +22,7 @@ import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
+import { listOldCaUsers } from './ca-users.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 
@@ -118,7 +119,14 @@ export function certificateHandlers({
       return toResponse(cas());
     },
 
-    pruneCa: async (_input, { caller }) => {
+    pruneCa: async ({ query }, { caller }) => {
+      await replica.read();
+      const users = query.force === 'true' ? [] : listOldCaUsers(replica);
+      if (users.length > 0)
+        throw new QuorateError(
+          'caInUse',
+          `an older CA may still be needed by ${users.join('; and by ')}. To lock them out, use force`,
+        );
       await proposeOrThrow(replica, { type: 'pruneCa' }, caller);
       return toResponse(cas());
     },

@@ -2,6 +2,7 @@ import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { Transport } from '../../../protocol/transport.js';
 import type { Random } from '../../../shared/random.js';
+import type { BackupSchedule } from '../../backup/schedule.js';
 import type { Keyring } from '../../keys/keyring.js';
 import type { WorkerRequests } from '../workers/requests.js';
 import type { Replica } from '../../replica/replica.js';
@@ -20,6 +21,8 @@ export interface HandlersOptions {
   readonly version: string;
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
+  /** Missing or null if this manager makes no backups by itself. */
+  readonly backups?: BackupSchedule | null;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
   readonly retire?: (code: 'staleTimeline', text: string) => void;
 }

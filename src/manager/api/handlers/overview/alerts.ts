@@ -35,7 +35,9 @@ export function computeAlerts(
     ...verifier.alerts(),
     ...computeSilentManagerAlerts(replica),
     // These concern the machines and limits of the whole cluster, which a team does not operate.
-    ...(leadership === null || scope !== undefined ? [] : leadership.alerts()),
+    ...(leadership === null || scope !== undefined
+      ? []
+      : [...leadership.alerts(), ...computeBackupAlerts(options)]),
     ...computeLostNodeAlerts(state, scope),
     ...computeFirewallAlerts(state, scope),
     ...listTrouble(state, scope),
@@ -74,6 +76,13 @@ function* computeQuorumAlerts({ replica, config: { name } }: HandlersOptions): I
       name,
       `Manager ${name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${commit} now. ${repair.damage}`,
     );
+}
+
+function computeBackupAlerts({ backups, config: { name } }: HandlersOptions): Alert[] {
+  const error = backups?.stats.error ?? null;
+  if (error === null) return [];
+  const text = `The automatic backup of manager ${name} fails: ${error}. Check the directory of --backup-to. Under systemd, add it to ReadWritePaths.`;
+  return [createAlert('backupFailing', name, text)];
 }
 
 /** The managers that have no connection to this leader, or do not respond on it. */

@@ -1,0 +1,26 @@
+import { statSync } from 'node:fs';
+import { join } from 'node:path';
+import { POSITION } from '../../../storage/directory.js';
+import { ConfigError } from '../shared/config.js';
+
+/**
+ * Throws a ConfigError if root is about to write into the data of another user's manager, which
+ * could not open the new files. A directory without data may be a new mount, so it passes.
+ */
+export function requireOwner(directory: string): void {
+  if (process.geteuid?.() !== 0) return;
+  const uid = findOwner(join(directory, POSITION));
+  if (uid === null || uid === 0) return;
+  throw new ConfigError(
+    `${directory} belongs to user ${uid}, whose manager could not open the files that root writes: run this with sudo -u '#${uid}'. If the manager runs as root, chown -R root the directory first`,
+  );
+}
+
+function findOwner(path: string): number | null {
+  try {
+    return statSync(path).uid;
+  } catch {
+    // It does not exist, or opening it will report the problem.
+    return null;
+  }
+}

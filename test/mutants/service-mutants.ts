@@ -13,7 +13,7 @@ export const SERVICES: readonly Mutant[] = [
     'src/cluster/commands/tasks.ts',
     "=== 'instance') updateKeptRoom(",
     "=== 'workflow') updateKeptRoom(",
-    unit('never waits for a job'),
+    unit('no job delays a replica', 'test/unit/services/places.test.ts'),
     SIMULATION,
   ),
   mutant(

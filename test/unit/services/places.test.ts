@@ -69,7 +69,7 @@ const KINDS: Record<string, ServiceDefinition> = {
   'a global service': { ...PLAIN, mode: 'global' },
 };
 for (const [kind, definition] of Object.entries(KINDS))
-  t.test(`${kind} never waits for a job`, async (t) => {
+  t.test(`no job delays ${kind}`, async (t) => {
     const c = await open({ s: definition });
     for (const [name, event] of Object.entries(EVENTS)) {
       const before = c.startTimes.length;

@@ -53,6 +53,8 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const { DefinitionFile } = await import('../lib/config/definition-file.js');
   const { ManifestSchema } = await import('../../protocol/schemas/services.js');
   const file = new DefinitionFile(path, { variables: process.env, schema: ManifestSchema });
+  if (file.takenFromDotEnv.size > 0)
+    printStderr(`taken from .env: ${[...file.takenFromDotEnv].join(', ')}`);
   const { dryRun, prune, adopt, replace } = flags;
   // The path of a pipe says nothing about its content.
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;

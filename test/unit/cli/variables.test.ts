@@ -161,3 +161,45 @@ t.test('a difference has the names of the file', async (t) => {
   t.equal(file.formatField(['services', 'b'], 'command'), 'command');
   t.equal(file.formatField(['schedules', 'c'], 'task.run.argv'), 'task.run');
 });
+
+t.test('envFile has the syntax of Compose, and env overrides it', async (t) => {
+  const readEnv = (text: string, ...fields: string[]) => {
+    writeFileSync(join(folder, 'a.env'), text);
+    return readService(fields.length > 0 ? fields : ['envFile: a.env']);
+  };
+  for (const [text, V] of Object.entries({
+    'V=a#b=c # note': 'a#b=c',
+    '\ufeff# note\r\n\r\nexport V = a b \r\n': 'a b',
+    "V='a $S\\n' # note": 'a $S\\n',
+    'V="a\\"\\n\n$S\\$S"': 'a"\n\ns$S',
+    'V=a\nV=${V}$S$$\nU': 'as$',
+    "V='${ports.http}'": '$${ports.http}',
+    'V=\n': '',
+  }))
+    t.same(readEnv(text), { env: { V } }, JSON.stringify(text));
+  for (const text of ['V="a', "V='a'b", 'a b', 'V=pa$sword', 'V=${U}'])
+    t.throws(
+      () => readEnv(`A=1\n${text}`),
+      { message: /f.yaml:3: .*envFile: a.env: line 2: / },
+      text,
+    );
+  writeFileSync(join(folder, 'b.env'), 'B=b\nC=b\nS');
+  t.same(readEnv('A=a\nB=a', 'envFile: [a.env, b.env]', 'env: { C: c }'), {
+    env: { A: 'a', B: 'b', C: 'c', S: 's' },
+  });
+  t.throws(() => readService(['envFile: none']), { message: /envFile: none: ENOENT/ });
+});
+
+t.test('an application takes variables from .env, and never a $NAME for their value', async (t) => {
+  writeFileSync(join(folder, '.env'), 'S=other\nVERSION=15');
+  const image = "image: '${S}:${VERSION:-latest}'";
+  const named = (field: string) => read(['name: shop', `services: { a: { ${field} } }`]);
+  t.same(named(image).content['services'], { a: { image: 's:15' } });
+  t.same([...named(image).takenFromDotEnv], ['VERSION']);
+  t.same(readService([image]), { image: 's:latest' });
+  for (const field of ['env: { A: $U }', 'run: [serve, $VERSION]'])
+    t.throws(() => named(field), { message: /is not replaced: write \$\{/ });
+  t.same(named('run: [sh, -c, $S $$VERSION]').content['services'], {
+    a: { command: ['sh', '-c', '$S $VERSION'] },
+  });
+});

@@ -4,7 +4,14 @@ import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../exit.js';
-import { fillVariables, findDeferred, toFieldType } from './variables.js';
+import { parseEnvFile } from './env-file.js';
+import {
+  escapeDeferred,
+  fillVariables,
+  findDeferred,
+  findVariable,
+  toFieldType,
+} from './variables.js';
 import { isMap, isScalar, YamlFile } from './yaml.js';
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -26,6 +33,10 @@ const PARAMETER = /\$\{(\w+)\}/g;
 /** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
 const MAX_SOURCE_BYTES = 1 << 20;
 const COMMAND_EXAMPLE = '[program, argument, ...]';
+const ENV_FILE_SCHEMA = {
+  type: ['array', 'string'],
+  description: 'Files with lines of NAME=VALUE, which are added to env',
+};
 
 const isFields = (value: unknown): value is Fields =>
   typeof value === 'object' && value !== null && !Array.isArray(value);
@@ -51,6 +62,9 @@ interface ManifestContext {
 export class DefinitionFile {
   /** The content as the API takes it. */
   readonly content: Fields;
+  /** The variables whose values came from `.env`. */
+  readonly takenFromDotEnv = new Set<string>();
+  #dotEnv: Record<string, string> | undefined;
   readonly #name: string;
   readonly #yaml: YamlFile;
   readonly #written: unknown;
@@ -94,6 +108,8 @@ export class DefinitionFile {
     if (Array.isArray(value)) return value.map(fill);
     if (isFields(value)) {
       const filled = mapFields(value, fill) as Fields;
+      const isService = path.length === 2 && path[0] === 'services';
+      if (isService && 'envFile' in filled) return this.#mergeEnvFiles(filled, path);
       const isFile = path.length === 4 && path[0] === 'services' && path[2] === 'files';
       return isFile && 'source' in filled ? this.#readSource(filled, [...path, 'source']) : filled;
     }
@@ -101,7 +117,18 @@ export class DefinitionFile {
     const fail = (reason: string): never => {
       throw this.errorAt(path, reason);
     };
-    const scope = { variables: manifest.variables, isDeferred: findDeferred(root, path), fail };
+    const lookUp = (name: string): string | undefined => {
+      const own = findVariable(name, manifest.variables);
+      const found = own ?? findVariable(name, this.#readDotEnv());
+      if (found !== own) this.takenFromDotEnv.add(name);
+      return found;
+    };
+    // Compose would replace it, so a translated file would get `$PASSWORD` as its password.
+    const fillBare = (name: string): string =>
+      'name' in root && (path.at(-2) === 'env' || Object.hasOwn(this.#readDotEnv(), name))
+        ? fail(`$${name} is not replaced: write \${${name}}, or $$${name} to keep the text`)
+        : `$${name}`;
+    const scope = { lookUp, fillBare, isDeferred: findDeferred(root, path), fail };
     return toFieldType(fillVariables(value, scope), manifest.schema, path);
   }
 
@@ -110,15 +137,53 @@ export class DefinitionFile {
     try {
       if ('content' in file || 'secret' in file)
         throw new Error('give only one of source, content and secret');
-      const absolute = resolve(dirname(this.#name), String(source));
-      const stats = statSync(absolute);
-      const bytes = stats.isFile() && stats.size <= MAX_SOURCE_BYTES && readFileSync(absolute);
-      if (!bytes || !isUtf8(bytes))
-        throw new Error(`${source} is not a small text file: use an image or a mount`);
-      return { ...file, content: bytes.toString() };
+      return { ...file, content: this.#readBeside(String(source)) };
     } catch (error) {
       throw this.errorAt(path, (error as Error).message);
     }
+  }
+
+  /** The text of a file whose path is relative to this one. */
+  #readBeside(source: string): string {
+    const absolute = resolve(dirname(this.#name), source);
+    const stats = statSync(absolute);
+    const bytes = stats.isFile() && stats.size <= MAX_SOURCE_BYTES && readFileSync(absolute);
+    if (!bytes || !isUtf8(bytes))
+      throw new Error(`${source} is not a small text file: use an image or a mount`);
+    return bytes.toString();
+  }
+
+  /** The variables of the `.env` beside the file of an application, which is read at first use. */
+  #readDotEnv(): Record<string, string> {
+    const path = resolve(dirname(this.#name), '.env');
+    try {
+      this.#dotEnv ??=
+        'name' in (this.#written as Fields) && statSync(path, { throwIfNoEntry: false })?.isFile()
+          ? parseEnvFile(this.#readBeside(path), this.#manifest?.variables ?? {})
+          : {};
+      return this.#dotEnv;
+    } catch (error) {
+      throw new UsageError(`${path}: ${(error as Error).message}`, 'invalidRequest');
+    }
+  }
+
+  /** Moves the variables of a service's `envFile` into its `env`, which overrides them. */
+  #mergeEnvFiles({ envFile, env = {}, ...service }: Fields, parent: FieldPath): Fields {
+    const path = [...parent, 'envFile'];
+    const variables = { ...this.#readDotEnv(), ...this.#manifest?.variables };
+    const merged: Record<string, string> = {};
+    for (const source of [envFile].flat()) {
+      if (typeof source !== 'string')
+        throw this.errorAt(path, 'expected a path, or a list of paths');
+      try {
+        Object.assign(merged, parseEnvFile(this.#readBeside(source), { ...merged, ...variables }));
+      } catch (error) {
+        throw this.errorAt(path, `${source}: ${(error as Error).message}`);
+      }
+    }
+    const isDeferred = findDeferred({}, [...parent, 'env']);
+    const escaped = mapFields(merged, (text) => escapeDeferred(text as string, isDeferred));
+    return { ...service, env: isFields(env) ? { ...(escaped as Fields), ...env } : env };
   }
 
   /** The error for a field of `content`: `FILE:LINE: FIELD: reason`. */
@@ -261,5 +326,8 @@ export function formatFileSchema(schema: object): string {
     Object.values(root.properties[name]?.patternProperties ?? {}),
   );
   for (const each of [root, ...entries]) each.patternProperties = { '^x-': {} };
+  const services = root.properties.services?.patternProperties ?? {};
+  for (const { properties } of Object.values<{ properties: object }>(services))
+    Object.assign(properties, { envFile: ENV_FILE_SCHEMA });
   return JSON.stringify(root, null, 2);
 }

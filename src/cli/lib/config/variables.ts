@@ -4,9 +4,15 @@ import type { FieldPath } from '../../../protocol/errors.js';
 
 type Variables = { readonly [name: string]: string | undefined };
 
+/** The value in the first of `sources` that has the name. */
+export const findVariable = (name: string, ...sources: Variables[]): string | undefined =>
+  sources.find((each) => Object.hasOwn(each, name))?.[name];
+
 /** What one text may use. */
 export interface Scope {
-  readonly variables: Variables;
+  lookUp(name: string): string | undefined;
+  /** Returns the text for `$NAME`, which has no braces. */
+  fillBare(name: string): string;
   /** Whether the cluster fills in this name later, as it does for a parameter or a reference. */
   isDeferred(name: string): boolean;
   fail(reason: string): never;
@@ -16,6 +22,7 @@ export interface Scope {
 const PLAIN = /\$?\$\{([\w.-]+)\}/y;
 /** `${NAME`, and then its end or an operator. */
 const OPENING = /\$\{([A-Za-z_]\w*)(\}|:?[-+?])/y;
+const BARE = /\$([A-Za-z_]\w*)/y;
 const MAX_NESTING = 32;
 
 function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray | null {
@@ -40,6 +47,8 @@ export function fillVariables(text: string, scope: Scope, depth = 0): string {
 function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
   const plain = matchAt(PLAIN, text, at);
   if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
+  const bare = matchAt(BARE, text, at);
+  if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
   if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];
   const [opening = '', name = '', operator = ''] = matchAt(OPENING, text, at) ?? [];
   const start = at + opening.length;
@@ -52,11 +61,11 @@ function readExpression(text: string, at: number, scope: Scope, depth: number): 
     );
   if (scope.isDeferred(name))
     scope.fail(`${name} is a parameter, and takes no ${operator}: write \${${name}}`);
-  const value = Object.hasOwn(scope.variables, name) ? scope.variables[name] : undefined;
+  const value = scope.lookUp(name);
   const isSet = value !== undefined && !(value === '' && operator.startsWith(':'));
   const fillOperand = (): string => fillVariables(text.slice(start, end - 1), scope, depth + 1);
   if (operator.endsWith('+')) return [isSet ? fillOperand() : '', end];
-  if (isSet) return [escapeDeferred(value, scope), end];
+  if (isSet) return [escapeDeferred(value, scope.isDeferred), end];
   if (operator.endsWith('-')) return [fillOperand(), end];
   const advice =
     (operator !== '}' && fillOperand()) ||
@@ -75,10 +84,8 @@ function findEnd(text: string, start: number): number {
 }
 
 /** Keeps the cluster from filling in what a value happens to contain. */
-const escapeDeferred = (value: string, scope: Scope): string =>
-  value.replace(/\$\{([\w.-]+)\}/g, (all, name: string) =>
-    scope.isDeferred(name) ? `$${all}` : all,
-  );
+export const escapeDeferred = (value: string, isDeferred: Scope['isDeferred']): string =>
+  value.replace(/\$\{([\w.-]+)\}/g, (all, name: string) => (isDeferred(name) ? `$${all}` : all));
 
 const isReference = (name: string): boolean => `\${${name}}`.search(SERVICE_REFERENCE) === 0;
 

@@ -1,0 +1,52 @@
+/**
+ * Reads `.env` and `envFile` with the syntax of Compose. The parser of Node.js would cut a password
+ * at a `#`, and skip a line that it does not understand.
+ */
+import { fillVariables, findVariable, type Scope } from './variables.js';
+
+const BLANK = /(?:\s|#.*)*/y;
+const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|$)/my;
+const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
+const UNQUOTED = /(?!['"]).*/y;
+const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', $: '$$' };
+
+/** A value can use `variables`, and else earlier lines. Throws an Error that names the line. */
+export function parseEnvFile(
+  content: string,
+  variables: NodeJS.ProcessEnv,
+): Record<string, string> {
+  const text = content.replaceAll('\r\n', '\n');
+  const values: Record<string, string> = {};
+  let at = 0;
+  const take = (pattern: RegExp): RegExpExecArray | null => {
+    pattern.lastIndex = at;
+    const match = pattern.exec(text);
+    at += match?.[0].length ?? 0;
+    return match;
+  };
+  const fail = (reason: string): never => {
+    throw new Error(`line ${text.slice(0, at).split('\n').length}: ${reason}`);
+  };
+  const lookUp = (name: string) => findVariable(name, variables, values);
+  const scope: Scope = {
+    lookUp,
+    isDeferred: () => false,
+    fillBare: (name) =>
+      lookUp(name) ?? fail('a $ names a variable that is not set: put the value in single quotes'),
+    fail,
+  };
+  const readValue = (): string => {
+    const [, quote, inner = ''] = take(QUOTED) ?? [];
+    if (quote === "'") return inner.replaceAll("\\'", "'");
+    const value = quote
+      ? inner.replace(/\\([nrt$"\\])/g, (_, letter: string) => ESCAPES[letter] ?? letter)
+      : take(UNQUOTED)?.[0].replace(/ #.*/, '').trimEnd();
+    return fillVariables(value ?? fail('a value that begins with a quote must end with it'), scope);
+  };
+  for (take(BLANK); at < text.length; take(BLANK)) {
+    const [, name = '', separator] = take(NAME) ?? fail('expected NAME=VALUE');
+    const value = separator ? readValue() : lookUp(name);
+    if (value !== undefined) values[name] = value;
+  }
+  return values;
+}

@@ -139,6 +139,9 @@ export interface ApplyOptions {
   readonly adopt?: boolean | undefined;
   /** Changes a service with a volume even if another manifest without a name has applied it. */
   readonly replace?: boolean | undefined;
-  /** Tells this manifest from others without a name. `quorate apply` gives the path of its file. */
+  /**
+   * Tells this manifest from others without a name, so that it can change its services with volumes
+   * without `replace`. `quorate apply` gives the path of its file.
+   */
   readonly source?: string | undefined;
 }

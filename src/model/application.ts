@@ -23,8 +23,6 @@ export const qualify = (application: string | null | undefined, name: string): s
 
 /** Tells apart the files that have no name. */
 export interface FileOrigin {
-  /** The absolute path of the file, or null for stdin and the SDK. */
+  /** The absolute path of the file, or another `source`. null if it has none, as on stdin. */
   readonly path: string | null;
-  /** Some of its other services, sorted. */
-  readonly siblings: readonly string[];
 }

@@ -103,7 +103,7 @@ async function checkNetworks(t: Test): Promise<void> {
     t.equal(askFrom(blog, address), `blog on ${here.name}`);
     t.equal(askFrom(shop, address), 'no answer');
     t.equal(askFrom(shop, `${here.address}:5432`), 'no answer');
-    await t.test('nor does a plain task', podmanGap('lets its default network in'), async (t) => {
+    await t.test('nor does a plain task', async (t) => {
       t.match(await runJob(here, { command: ask(address) }), { output: 'no answer' });
     });
     for (const network of listNetworks(here, '{{.Name}} {{.ID}}').slice(0, 2))
@@ -129,6 +129,25 @@ async function checkNetworks(t: Test): Promise<void> {
     await waitFor('the removal of the unused network', () => listNetworks(there).length === 0);
     t.equal(listNetworks(here).length, 2);
   });
+
+  await t.test(
+    'a replacement has the IP address and the host name of its predecessor',
+    async (t) => {
+      const format =
+        '{{.Config.Hostname}} {{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
+      const release = async (text: string) => {
+        const queue = { ...database(text), volumes: [{ name: 'data', target: '/data' }] };
+        const api = { ...database(text), hostname: 'backend', constraints: [] };
+        await applyFile('blog', { queue, api }, { singleNode: true });
+        const ids = [await findContainer('blog.queue'), await findContainer('blog.api')];
+        return engine.docker('inspect', '-f', format, ...ids).split(/\s/);
+      };
+      const before = await release('one');
+      t.match(before, ['queue', /^\d/, 'backend', /^\d/]);
+      t.same(await release('two'), before);
+      for (const host of before) t.equal(askFrom(blog, `${host}:5432`), `two on ${here.name}`);
+    },
+  );
 
   await t.test('an engine without a free subnet says so', async (t) => {
     // An engine takes no subnet that overlaps one of its networks, or a route.

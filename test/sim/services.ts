@@ -185,7 +185,7 @@ export class ServiceWorkload {
       if (isDependent && random.chance(0.5)) {
         const dependent = { ...this.#draw(id, 'good'), dependsOn: ['svc-global'] };
         const services = { [id]: dependent, 'svc-global': this.#draw('svc-global', fate) };
-        return client.apply({ services });
+        return client.apply({ services }, { source: 'services.upsert' });
       }
       return this.apply(id, fate, isDependent ? ['svc-global'] : []);
     }
@@ -201,7 +201,10 @@ export class ServiceWorkload {
   }
 
   apply(id: string, fate: Fate, dependsOn: readonly string[] = []): Promise<unknown> {
-    return this.#client.apply({ services: { [id]: { ...this.#draw(id, fate), dependsOn } } });
+    return this.#client.apply(
+      { services: { [id]: { ...this.#draw(id, fate), dependsOn } } },
+      { source: 'services.upsert' },
+    );
   }
 
   /** Its services have no replicas, so that they take no room from the others. */

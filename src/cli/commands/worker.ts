@@ -140,7 +140,7 @@ export function createCommand(): Command {
     )
     .option(
       '--allow-user <user>',
-      'a user that containers may run as, such as 1000:1000; the first is the default; may be repeated',
+      "a user that containers may run as, such as 1000:1000, or image for each image's own; without image, the first replaces that; may be repeated",
       collect,
     )
     .option(

@@ -21,10 +21,13 @@ export class ServicesApi {
 
   /**
    * Like `client.apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
-   * does. It cannot change a service of an application.
+   * does. It cannot change a service of an application, or one with a volume that `apply` has stored.
    */
   async upsert(id: string, definition: ServiceDefinition): Promise<ServiceView> {
-    await this.#caller.request('apply', { body: checkFinite({ services: { [id]: definition } }) });
+    await this.#caller.request('apply', {
+      query: { source: 'services.upsert' },
+      body: checkFinite({ services: { [id]: definition } }),
+    });
     return this.get(id);
   }
 

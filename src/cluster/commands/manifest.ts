@@ -4,6 +4,7 @@ import type { CommandOf, ManifestPart, Outcome, Rejection } from '../../model/co
 import { getVersion, type Service } from '../../model/service.js';
 import { sameJson } from '../codec/json.js';
 import { getVolumeOwners, listServiceVolumes, listTaskVolumes } from '../queries/applications.js';
+import { isSame } from '../queries/services.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import type { CheckContext } from '../state/usage.js';
@@ -88,8 +89,8 @@ function checkChange(context: CheckContext, command: Manifest, part: Upsert): Ou
   if (part.type === 'upsertSchedule') return checkScheduleUpsert(context, part);
   const existing = context.state.services.byId.get(part.settings.id);
   const isGuarded = existing !== undefined && !existing.application && !command.replace;
-  if (isGuarded && isFromAnotherFile(existing, command, part)) {
-    const file = existing.origin?.path ? `the file ${existing.origin.path}` : 'another file';
+  if (isGuarded && mayBeFromAnotherFile(existing, part)) {
+    const file = existing.origin?.path ?? 'a file without a known path';
     const reason = `it has a volume, and ${file} has applied it: give each file a name, or replace it with --replace`;
     return { code: 'ownerConflict', kind: 'service', id: existing.id, reason };
   }
@@ -161,21 +162,17 @@ function checkOwner(
   return { code: 'ownerConflict', kind, id, reason };
 }
 
-/** Whether the service has a volume, and another file than this one has applied it. */
-function isFromAnotherFile(
+/** Whether the service has a volume, and this file is not known to be the one that has applied it. */
+function mayBeFromAnotherFile(
   existing: Service,
-  { parts }: Manifest,
   { origin, template }: CommandOf<'upsertService'>,
 ): boolean {
-  const volumes = listServiceVolumes(getVersion(existing).template);
+  const current = getVersion(existing).template;
+  const volumes = listServiceVolumes(current);
   if (volumes.length === 0 || existing.isRemoving) return false;
-  const { path = null, siblings = [] } = existing.origin ?? {};
-  if (path !== null) return path !== origin?.path;
-  // A file without a path can only be recognized by what it has in common with its last version.
-  const areDisjoint = (before: readonly string[], after: readonly string[]): boolean =>
-    before.length > 0 && after.length > 0 && !before.some((each) => after.includes(each));
-  const others = parts
-    .flatMap((each) => (each.type === 'upsertService' ? each.settings.id : []))
-    .filter((id) => id !== existing.id);
-  return areDisjoint(siblings, others) || areDisjoint(volumes, listServiceVolumes(template));
+  // A service from a backup of 0.3.0 has no origin until its first change.
+  if (existing.origin === undefined)
+    return !listServiceVolumes(template).some((each) => volumes.includes(each));
+  const { path } = existing.origin;
+  return path === null ? !isSame(current, template) : path !== origin?.path;
 }

@@ -1,3 +1,4 @@
+import { formatUserFlags } from '../../model/options/run.js';
 import { findMissingUlimitFlag } from '../../model/options/ulimits.js';
 import { getStopCause } from '../../model/attempts.js';
 import { sameJson } from '../codec/json.js';
@@ -115,7 +116,7 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
     networks?.includes(network) === false
   )
     return `--allow-network ${network}`;
-  if (user && users?.includes(user) === false) return `--allow-user ${user}`;
+  if (user && users?.includes(user) === false) return formatUserFlags(user, users);
   const ulimitFlag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
   if (ulimitFlag) return ulimitFlag;
   const refused = mounts.find(({ source }) =>

@@ -78,6 +78,13 @@ const MOUNT = object({
   }),
 });
 
+/** Among the users that a worker allows, this word stands for the user of each image. */
+export const IMAGE_USER = 'image';
+
+/** The flags that allow one more user, and leave the other containers with the users they have. */
+export const formatUserFlags = (user: string, allowed: readonly string[]): string =>
+  `--allow-user ${user}${allowed.length === 0 ? ` --allow-user ${IMAGE_USER}` : ''}`;
+
 export const CONTAINER_ROWS = {
   command: option(WORDS, {
     default: [],
@@ -128,6 +135,11 @@ export const CONTAINER_ROWS = {
     default: null,
     description: "The container's network: none, host, or one that the engine has",
     defaultText: "the engine's own",
+  }),
+  hostname: option(text({ pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$' }), {
+    default: null,
+    description: "The container's own host name",
+    defaultText: "its id, or its service's name if that has data of its own",
   }),
   pull: option(oneOf('missing', 'always', 'never'), {
     default: 'missing',

@@ -221,7 +221,7 @@ t.test('only a container with its own network has private ports to check', async
 t.test('apply warns of a name and port that would work only on some nodes', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const warns = async (db: ServiceDefinition, rest = {}, URL = 'pg://me@db:5432/shop') => {
-    const services = { api: { image: 'x', env: { URL } }, db: { image: 'x', ...db } };
+    const services = { api: { image: 'x', env: { DB_HOST: URL } }, db: { image: 'x', ...db } };
     const body = { name: 'shop', services, ...rest };
     const { changes } = await c.call('apply', { body, query: { dryRun: true } });
     return changes.some(({ warnings }) => warnings?.[0]?.code === 'hostNameLocal');
@@ -231,6 +231,8 @@ t.test('apply warns of a name and port that would work only on some nodes', asyn
   const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
   for (const db of [{}, { ports }, { ...DB, replicas: 2 }]) t.equal(await warns(db), true);
   t.equal(await warns(DB), false);
+  for (const text of ['db', 'pg://me@db/shop', 'redis://db'])
+    t.same([await warns({}, {}, text), await warns(DB, {}, text)], [true, false], text);
   t.equal(await warns({}, { singleNode: true }), false);
   t.equal(await warns({}, {}, 'pg://other.db:5432'), false);
 });

@@ -150,11 +150,13 @@ t.test('another file needs a flag to change a service with a volume', async (t) 
   await apply(FILE);
   await t.rejects(apply({ services: { db: other, blog: base } }), CONFLICT);
   await t.rejects(apply({ services: { db: { ...db, volumes: [{ name: 'blog' }] } } }), CONFLICT);
-  await apply({ services: { db: other, web } }, { source: '/a.yaml' });
+  await t.rejects(apply({ services: { db: other, web } }), CONFLICT, 'even with the same names');
+  await apply({ services: { db: { ...db, replicas: 0 }, web: base } });
+  await apply({ services: { db: other, web } }, { source: '/a.yaml', replace: 'true' });
   for (const query of [{}, { source: '/b.yaml' }, { source: '/b.yaml', dryRun: 'true' }])
     await t.rejects(apply(FILE, query), {
       ...CONFLICT,
-      message: /the file \/a.yaml has applied it/,
+      message: /and \/a.yaml has applied it/,
     });
   await apply(FILE, { source: '/b.yaml', replace: 'true' });
   t.same(await apply({ services: { db: other } }, { source: '/b.yaml' }), [
@@ -258,4 +260,22 @@ t.test('on one node, two writers of a mount must share it', async (t) => {
   };
   await t.rejects(apply(file(false)), { message: /jobs.mounts: service shop.web writes to/ });
   await apply(file(true));
+});
+
+t.test('on one node, a container that only its name leads to stops first', async (t) => {
+  const { c, apply } = await open();
+  const image = 'a';
+  const services = {
+    private: { image },
+    listed: { image, ports: ['http'] },
+    surging: { image, update: { maxSurge: 1 } },
+    available: { image, update: { maxUnavailable: 0 } },
+    program: base,
+  };
+  await apply({ name: 'shop', singleNode: true, services });
+  const stopping = [...c.state.services.byId.values()].filter(({ update }) => !update.maxSurge);
+  t.same(
+    stopping.map(({ id }) => id),
+    ['shop.private'],
+  );
 });

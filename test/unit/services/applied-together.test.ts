@@ -12,7 +12,7 @@ const release = (tag: string, ...dependsOn: string[]) => ({
 const MIGRATING = { ...release('2'), beforeRollout: { command: ['migrate'] } };
 const isRolledBack = ({ rollout }: ServiceView): boolean => rollout.state === 'rolledBack';
 const applyAll = (c: ServiceCluster, services: Record<string, ServiceDefinition>) =>
-  c.call('apply', { body: { services } });
+  c.call('apply', { body: { services }, query: { source: '/a.yaml' } });
 
 async function endMigration(c: ServiceCluster, exitCode: number): Promise<void> {
   const view = await c.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));

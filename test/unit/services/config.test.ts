@@ -80,7 +80,7 @@ t.test('a dry run names the flag that no worker has, and instances go where it i
   };
   t.same(
     await dryRun(c, services),
-    ['port 80', 'mount /srv/a/../ab', 'network host', 'user 7'].map(
+    ['port 80', 'mount /srv/a/../ab', 'network host', 'user 7 --allow-user image'].map(
       (flag) => `no ready node can run it: on w1, its worker needs --allow-${flag}`,
     ),
   );

@@ -116,7 +116,7 @@ export class ServiceCluster {
 
   apply(id: string, definition: ServiceDefinition, context: Partial<CallContext> = {}) {
     const body = { services: { [id]: { command: ['serve'], ...definition } } };
-    return this.call('apply', { body }, context);
+    return this.call('apply', { body, query: { source: '/a.yaml' } }, context);
   }
 
   get(id: string): Promise<ServiceView> {

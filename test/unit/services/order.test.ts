@@ -14,7 +14,7 @@ const release = (tag: string, migration = 'migrate'): ServiceDefinition => ({
   update,
 });
 const applyAll = (c: ServiceCluster, services: Record<string, ServiceDefinition>) =>
-  c.call('apply', { body: { services } });
+  c.call('apply', { body: { services }, query: { source: '/a.yaml' } });
 const listJobs = (c: ServiceCluster) =>
   [...c.workers.values()].flatMap(({ id: nodeId, attempts }) =>
     [...attempts.values()].filter((each) => !each.instance).map((each) => ({ ...each, nodeId })),

@@ -106,6 +106,10 @@ t.test("a container's access to the host is checked against the worker's rules",
     'a task without a user gets the first allowed one',
   );
   t.equal((await applyPolicy(run({}), nothing)).user, null);
+  const withImage = { ...strict, users: ['1001', 'image'] };
+  t.equal((await applyPolicy(mount(data), withImage, true)).user, null);
+  t.equal((await applyPolicy(run({ user: '1001' }), withImage)).user, '1001');
+  t.equal(await code(run({ user: '0' }), withImage), 'userNotAllowed');
   t.same(
     await Promise.all([
       code(mount(data), strict, true),

@@ -1,6 +1,7 @@
 import { cpus } from 'node:os';
 import { pause, waitAtMost } from '../../../client/retry.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
+import { toLocalName } from '../../../model/application.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -31,7 +32,12 @@ import {
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
-import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
+import {
+  ADDRESS_LABEL,
+  NETWORK_LABEL,
+  type NetworkMembership,
+  refuseApplicationNetwork,
+} from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
@@ -418,8 +424,10 @@ export class ContainerAttempt implements RunningAttempt {
       this.#context.images.use(run.image);
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
-      const request = this.#buildCreateRequest(await this.#joinNetwork({ ...run, image }), writes);
-      return await this.#withNetwork(() => docker.create(containerName, request));
+      const joined = await this.#joinNetwork({ ...run, image });
+      return await this.#withNetwork(() =>
+        docker.create(containerName, this.#buildCreateRequest(joined, writes)),
+      );
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
       // Podman's status is 500.
@@ -483,6 +491,15 @@ export class ContainerAttempt implements RunningAttempt {
     this.#pulled = true;
   }
 
+  /** RabbitMQ and others keep their data under their host name, so a sole writer's never changes. */
+  #getDefaultHostname({ mounts = [], network }: ContainerRun): string {
+    const { instance, application } = this.#assignment;
+    if (instance === undefined || network === 'host') return '';
+    const name = toLocalName(application, instance.service);
+    const isOwn = ({ readOnly, shared }: Mount): boolean => !readOnly && !shared;
+    return [...this.#context.volumes, ...mounts].some(isOwn) ? name : '';
+  }
+
   #buildCreateRequest(run: ContainerRun, writes: readonly WriteAccess[]): object {
     const { taskId, epoch, attempt, resources, instance } = this.#assignment;
     const own = {
@@ -509,8 +526,16 @@ export class ContainerAttempt implements RunningAttempt {
     const { network } = this.#context;
     return {
       Image: run.image,
+      Hostname: run.hostname ?? this.#getDefaultHostname(run),
       ...(network && {
-        NetworkingConfig: { EndpointsConfig: { [network.name]: { Aliases: network.aliases } } },
+        NetworkingConfig: {
+          EndpointsConfig: {
+            [network.name]: {
+              Aliases: network.aliases,
+              ...(network.address && { IPAMConfig: { IPv4Address: network.address } }),
+            },
+          },
+        },
       }),
       ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
       // For the engine, one empty string clears the entry point.
@@ -531,6 +556,7 @@ export class ContainerAttempt implements RunningAttempt {
         ...this.#context.labels,
         [WRITES_LABEL]: JSON.stringify(writes),
         [NETWORK_LABEL]: network?.name ?? '',
+        [ADDRESS_LABEL]: network?.address ?? '',
       },
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.

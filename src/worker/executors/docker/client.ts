@@ -102,6 +102,9 @@ export interface NetworkDetails {
   readonly Id: string;
   readonly Name: string;
   readonly Labels?: ContainerSummary['Labels'] | null | undefined;
+  readonly IPAM?:
+    | { readonly Config?: readonly { readonly Subnet?: string | undefined }[] | undefined }
+    | undefined;
   readonly Options?: { readonly [name: string]: string } | null | undefined;
 }
 

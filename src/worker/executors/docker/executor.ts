@@ -151,7 +151,7 @@ export class ContainerExecutor implements Executor {
     const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
     const { fill, files } = resolveConfig(config ?? {}, resources, '');
     const resolved = config === undefined ? run : mapRunTexts(run, fill);
-    const network = this.#joinNetwork(assignment);
+    const network = this.#joinNetwork(assignment, run);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
       network,
       fill,
@@ -195,10 +195,10 @@ export class ContainerExecutor implements Executor {
   }
 
   /** Only instances have a host name: a migration must not get the requests for its service. */
-  #joinNetwork({ application, run, instance }: Assignment): NetworkMembership | null {
+  #joinNetwork({ application, instance }: Assignment, run: ContainerRun): NetworkMembership | null {
     if (application === undefined || !joinsNetwork(run)) return null;
-    const aliases = instance === undefined ? [] : [toLocalName(application, instance.service)];
-    return this.networks.join(this.#clusterId, application, aliases);
+    const service = instance === undefined ? null : toLocalName(application, instance.service);
+    return this.networks.join(this.#clusterId, application, service, run.hostname ?? null);
   }
 
   /** Removes the containers that are left, except those of detached attempts. */

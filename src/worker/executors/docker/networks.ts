@@ -4,21 +4,27 @@ import type { Logger } from '../../../shared/logger.js';
 import { type ContainerSummary, DockerApiError, type DockerClient } from './client.js';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { PolicyError } from './policy.js';
+import { chooseAddress, getLowerHalf } from './subnets.js';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';
 /** On a container, the name of its application's network, or nothing. */
 export const NETWORK_LABEL = 'quorate.network';
+/** On a container, the IP address that its worker has chosen, or nothing. */
+export const ADDRESS_LABEL = 'quorate.address';
 /** The name of such a network has its application, and a hash of the cluster's id. */
 const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
 const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
+const MAX_CREATE_TRIES = 8;
 
 /** The use of an application's network by one attempt. */
 export interface NetworkMembership {
   readonly name: string;
   /** The host names under which the other containers find this one. */
   readonly aliases: readonly string[];
+  /** The IP address of an instance, after `prepare`. With null, the engine chooses one. */
+  address: string | null;
   /** Creates the network unless it exists. Resolves with the file to mount as /etc/hosts. */
   prepare(): Promise<string>;
   leave(): void;
@@ -32,6 +38,7 @@ export class ApplicationNetworks {
   readonly #docker: DockerClient;
   readonly #logger: Logger;
   readonly #files: HostsFiles;
+  readonly #worker: HostsFilesOptions;
   /** The application of each membership. */
   readonly #members = new Map<NetworkMembership, string>();
   /** The changes of this worker are made one at a time. */
@@ -43,6 +50,7 @@ export class ApplicationNetworks {
   constructor(docker: DockerClient, worker: HostsFilesOptions, logger: Logger) {
     this.#docker = docker;
     this.#logger = logger;
+    this.#worker = worker;
     this.#files = new HostsFiles(worker);
   }
 
@@ -67,14 +75,24 @@ export class ApplicationNetworks {
     }
   }
 
-  join(clusterId: string, application: string, aliases: readonly string[]): NetworkMembership {
+  /** `service` is the host name of an instance. A `hostname` of its own is a second one. */
+  join(
+    clusterId: string,
+    application: string,
+    service: string | null,
+    hostname: string | null,
+  ): NetworkMembership {
     const name = `quorate-${application}-${hash(clusterId).slice(0, 8)}`;
     const membership: NetworkMembership = {
       name,
-      aliases,
+      aliases: [...new Set([service, hostname])].filter((each) => each !== null),
+      address: null,
       prepare: () =>
         this.#enqueue(async () => {
-          await this.#ensure(name, application);
+          const subnet = await this.#ensure(name, application);
+          membership.address = null;
+          if (service !== null)
+            membership.address = await this.#chooseAddress(name, subnet, service);
           return this.#files.write(application);
         }),
       leave: () => void this.#members.delete(membership),
@@ -86,7 +104,13 @@ export class ApplicationNetworks {
         'the container engine seems to run without its firewall, so containers can reach the private ports of other applications: start dockerd with its defaults for iptables, ip-masq and bridge',
         { code: 'firewallMissing' },
       );
-    this.#hasWarned = !this.#hasFirewall;
+    else if (this.#isPodman && !this.#hasWarned)
+      this.#logger.log(
+        'warn',
+        'Podman does not show whether its firewall is on: the ports of applications are private unless its firewall_driver is none',
+        { code: 'firewallUnknown' },
+      );
+    this.#hasWarned = !this.#hasFirewall || this.#isPodman;
     return membership;
   }
 
@@ -129,26 +153,66 @@ export class ApplicationNetworks {
     });
   }
 
-  async #ensure(name: string, application: string): Promise<void> {
-    const docker = this.#docker;
-    for (let tries = 0; (await docker.inspectNetwork(name)) === null; tries++)
+  async #chooseAddress(name: string, subnet: string, service: string): Promise<string | null> {
+    const containers = await this.#docker.list(`${NETWORK_LABEL}=${name}`);
+    const taken = new Set([
+      ...containers.map(({ State, Labels }) =>
+        /exited|stopped|removing/.test(State) ? null : Labels[ADDRESS_LABEL],
+      ),
+      ...Array.from(this.#members.keys(), ({ address }) => address),
+    ]);
+    return chooseAddress(subnet, `${this.#worker.nodeId} ${service}`, taken);
+  }
+
+  /** The IPv4 subnet of a network, if that exists. */
+  async #findSubnet(name: string): Promise<string | undefined> {
+    const network = await this.#docker.inspectNetwork(name);
+    return network?.IPAM?.Config?.find(({ Subnet }) => Subnet?.includes('.'))?.Subnet;
+  }
+
+  /** Returns the subnet of the network. */
+  async #ensure(name: string, application: string): Promise<string> {
+    for (let tries = 1; ; tries++) {
+      const subnet = await this.#findSubnet(name);
+      if (subnet !== undefined) return subnet;
+      if (tries > 2 * MAX_CREATE_TRIES)
+        throw toCreateError(application, new Error('it has no IPv4 subnet'));
       try {
-        return await docker.createNetwork({
-          Name: name,
-          Driver: 'bridge',
-          CheckDuplicate: true,
-          Labels: { [APPLICATION_LABEL]: application },
-          // Docker before 25 lets two simultaneous calls take one name, but not one interface.
-          Options: this.#isPodman
-            ? { isolate: 'true' }
-            : { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
-        });
+        await this.#create(name, application);
       } catch (error) {
         if (!(error instanceof DockerApiError)) throw error;
         // Another worker may be creating it, or unused networks may have the last subnets.
-        if (tries < 3) await this.#removeUnused();
-        else throw toCreateError(application, error);
+        if (tries >= MAX_CREATE_TRIES) throw toCreateError(application, error);
+        await this.#removeUnused();
       }
+    }
+  }
+
+  /**
+   * Docker lets a container choose its address only in a subnet that was asked for. A temporary
+   * network shows which one is free. Does nothing if another worker removes that too early.
+   */
+  async #create(name: string, application: string): Promise<void> {
+    const docker = this.#docker;
+    const common = {
+      Driver: 'bridge',
+      CheckDuplicate: true,
+      Labels: { [APPLICATION_LABEL]: application },
+    };
+    const probe = `${name}-${hash(this.#worker.nodeId).slice(0, 8)}`;
+    await docker.createNetwork({ ...common, Name: probe });
+    const Subnet = await this.#findSubnet(probe);
+    await docker.removeNetwork(probe);
+    if (Subnet === undefined) return;
+    await docker.createNetwork({
+      ...common,
+      Name: name,
+      IPAM: { Driver: 'default', Config: [{ Subnet, IPRange: getLowerHalf(Subnet) }] },
+      // Docker before 25 lets two simultaneous calls take one name, but not one interface.
+      Options: this.#isPodman
+        ? { isolate: 'strict' }
+        : { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
+    });
   }
 
   async #removeUnused(): Promise<void> {

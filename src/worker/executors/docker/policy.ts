@@ -1,13 +1,17 @@
 import { access, readlink, realpath } from 'node:fs/promises';
 import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
+import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
 import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
 
 /** What the containers of tasks may use on this machine. They never get privileges. */
 export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;
-  /** The allowed users, the default first. null allows any; empty allows only the image's own. */
+  /**
+   * The users that a task may name, or null for any. A task that names none runs as the first, or as
+   * its image's user if the list is empty or has the word `image`.
+   */
   readonly users: readonly string[] | null;
   /** The allowed networks, or null for any. `none` and `bridge` are always allowed. */
   readonly networks: readonly string[] | null;
@@ -55,7 +59,7 @@ export async function applyPolicy(
   if (user !== null && policy.users?.includes(user) === false)
     throw new PolicyError(
       'userNotAllowed',
-      `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs --allow-user ${user}`)}`,
+      `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs ${formatUserFlags(user, [])}`)}`,
     );
   const { ulimits = {} } = policy;
   const flag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
@@ -64,8 +68,9 @@ export async function applyPolicy(
       'ulimitNotAllowed',
       `its ulimits are not allowed on this node: its worker needs ${flag}`,
     );
+  const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
   // The engine writes files as root, and follows the links of the image into a mount.
-  if (hasFiles && policy.users?.length && mounts.some(({ readOnly }) => !readOnly))
+  if (hasFiles && defaultUser !== null && mounts.some(({ readOnly }) => !readOnly))
     throw new PolicyError(
       'mountNotAllowed',
       'a worker with --allow-user gives no files to a container with a writable mount: use a volume, or mount the files',
@@ -73,7 +78,7 @@ export async function applyPolicy(
   const resolved = [];
   for (const mount of mounts)
     resolved.push({ ...mount, source: await resolveMountSource(mount.source, policy.mounts) });
-  return { ...run, mounts: resolved, user: user ?? policy.users?.[0] ?? null };
+  return { ...run, mounts: resolved, user: user ?? defaultUser };
 }
 
 const formatAllowed = (allowed: readonly string[], otherwise: string): string =>

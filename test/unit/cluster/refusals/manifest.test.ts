@@ -88,13 +88,18 @@ t.test('a service with a volume is changed only by its file', async () => {
         {},
         { task: program({ volumes: [{ name }] }), shutdownDelay: ++shutdownDelay },
       ),
-      origin: { path, siblings: ['web'] },
+      origin: { path },
     }) as Command;
   const foreign = owned('service', /has applied it/);
-  c.accepts(file('', [db(null)]), file('', [db(null), putService('web')]));
-  c.refuses(file('', [db(null), putService('blog')]), foreign);
-  c.refuses(file('', [db(null, 'w')]), foreign);
-  c.accepts(file('', [db('/a')]), file('', [db('/a')])).refuses(file('', [db('/b')]), foreign);
+  const { origin: _, ...restored } = db(null) as Command & { origin: unknown };
+  c.accepts(restored as Command).refuses(file('', [db(null, 'w')]), foreign);
+  c.accepts(file('', [db(null)]));
+  c.refuses(file('', [db(null)]), foreign);
+  c.refuses(file('', [db('/a')]), foreign);
+  c.accepts(file('', [db('/a')], { replace: true }), file('', [db('/a')])).refuses(
+    file('', [db('/b')]),
+    foreign,
+  );
   c.accepts(file('', [db('/b')], { replace: true }), { type: 'removeService', id: 'db' });
   c.accepts(file('', [db('/c')]));
 });

@@ -1,4 +1,4 @@
-import { withSingleNode } from './single-node.js';
+import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
@@ -63,8 +63,6 @@ type Change = ApplyResult['changes'][number];
 
 /** The whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;
-/** How many other services of its file a service remembers. */
-const MAX_SIBLINGS = 8;
 
 interface Item {
   readonly change: Change;
@@ -209,12 +207,14 @@ async function planItems(
   const find = createServiceFinder(replica.state, file, caller);
   const loads = new Map<NodeEntry, NodeLoad>();
   for (const id of pruned) releaseLoad(replica.state, id, loads);
-  const siblings = [...byId.keys()].sort().slice(0, MAX_SIBLINGS);
   await add('service', manifest.services, (name, value) => {
     const id = ids.get(name) as string;
-    const origin = { path: query.source ?? null, siblings: siblings.filter((each) => each !== id) };
+    const origin = { path: query.source ?? null };
     const context = { loads, find, application, origin };
-    const item = planService(options, id, names.withVolumeIds(value), caller, context);
+    const definition = names.withVolumeIds(
+      manifest.singleNode ? withSingleNodeDefaults(value) : value,
+    );
+    const item = planService(options, id, definition, caller, context);
     const known = [...ids.keys(), ...replica.state.services.byId.keys()];
     checkDependencies(find(name) as FoundService, find, known);
     return item;

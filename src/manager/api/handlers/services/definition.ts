@@ -376,7 +376,14 @@ const NO_VOLUME_PATH = '/dev/null/beforeRollout-has-no-writable-volumes';
 function parseBeforeRollout(
   ...[replica, id, queue, definition, caller]: Parameters<typeof parseTask>
 ): InstanceTemplate['task'] | undefined {
-  const { beforeRollout, mounts, volumes = [], devices: _, ...shared } = definition;
+  const {
+    beforeRollout,
+    mounts,
+    volumes = [],
+    devices: _,
+    hostname: _name,
+    ...shared
+  } = definition;
   if (beforeRollout === undefined) return undefined;
   const withheld = volumes.filter(({ readOnly }) => !readOnly && shared.image === undefined);
   // Only the id of an application's service has a dot.

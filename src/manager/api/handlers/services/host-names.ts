@@ -8,16 +8,18 @@ import type {
 
 type Change = ApplyResult['changes'][number];
 
-const NAME_AND_PORT = /(?<![\w.-])([A-Za-z0-9-]{1,63}):(\d{1,5})(?![\w.@])/g;
+/** In JSON: `db:5432`, the host of a URL, or the whole value of a variable such as `DB_HOST`. */
+const ADDRESS =
+  /(?<![\w.-])[\w-]{1,63}:\d{1,5}(?![\w.@])|(?<=@|:\/\/|(?:host|hostname|server)":")[\w-]{1,63}(?=[/?";])/gi;
 
-const worksOnEveryNode = ({ replicas = 1, mode, ports = [] }: ServiceDefinition, number: number) =>
+const worksOnEveryNode = ({ replicas = 1, mode, ports = [] }: ServiceDefinition, port?: string) =>
   mode === 'global' ||
   (replicas <= 1 &&
     ports.some(
       (each) =>
         typeof each !== 'string' &&
-        each.static === number &&
-        (each.containerPort ?? number) === number,
+        each.static === Number(port ?? each.static) &&
+        (each.containerPort ?? each.static) === each.static,
     ));
 
 /**
@@ -37,10 +39,11 @@ export function withHostWarnings(
     const own = change.kind === 'service' && services.get(toLocalName(manifest.name, change.id));
     if (!own) return change;
     const texts = JSON.stringify([own.command, own.env, own.files, own.beforeRollout]);
-    for (const [address, name = '', port] of texts.matchAll(NAME_AND_PORT)) {
+    for (const [address] of texts.matchAll(ADDRESS)) {
+      const [name = '', port] = address.split(':');
       const other = services.get(name);
-      if (other === undefined || other === own || worksOnEveryNode(other, Number(port))) continue;
-      const text = `whether it reaches ${address} depends on their nodes: set singleNode: true, or give ${name} one replica and the static port ${port} with no other containerPort`;
+      if (other === undefined || other === own || worksOnEveryNode(other, port)) continue;
+      const text = `whether it reaches ${address} depends on their nodes: set singleNode: true, or give ${name} one replica and ${port ? `the static port ${port}` : 'a static port'} with no other containerPort`;
       const warning = { code: 'hostNameLocal', text } as const;
       return { ...change, warnings: [...(change.warnings ?? []), warning] };
     }

@@ -33,6 +33,7 @@ JWT_SECRET = ${'A'.repeat(43)}
 `;
 
 const toFile = (name: string, port: number): string => `name: ${name}
+singleNode: true
 x-common: &common
   update: { minHealthyTime: 0s, maxFailures: 0 }
   shutdownDelay: 0s

@@ -99,14 +99,15 @@ export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): Node
   );
 
 /**
- * The flag without which the node's worker refuses the instance, such as `--allow-port 80`; or
+ * The flags without which the node's worker refuses the instance, such as `--allow-port 80`; or
  * null. The worker has the last word on mounts, because only it can follow links.
  */
 export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): string | null {
+  const flags: string[] = [];
   for (const kind in options.devices)
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
-      return `--allow-port ${parsePortKind(kind)}`;
-  if (run.type !== 'container') return null;
+      flags.push(`--allow-port ${parsePortKind(kind)}`);
+  if (run.type !== 'container') return flags.join(' ') || null;
   const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
   if (
@@ -115,14 +116,14 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
     network !== 'bridge' &&
     networks?.includes(network) === false
   )
-    return `--allow-network ${network}`;
-  if (user && users?.includes(user) === false) return formatUserFlags(user, users);
+    flags.push(`--allow-network ${network}`);
+  if (user && users?.includes(user) === false) flags.push(formatUserFlags(user, users));
   const ulimitFlag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
-  if (ulimitFlag) return ulimitFlag;
-  const refused = mounts.find(({ source }) =>
-    directories?.every((each) => !isWithin(source, each)),
-  );
-  return refused === undefined ? null : `--allow-mount ${refused.source}`;
+  if (ulimitFlag) flags.push(ulimitFlag);
+  for (const { source } of mounts)
+    if (directories?.every((each) => !isWithin(source, each)))
+      flags.push(`--allow-mount ${source}`);
+  return flags.join(' ') || null;
 }
 
 /** Whether a path is a directory or lies below it, without a look at links. */

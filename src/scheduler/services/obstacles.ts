@@ -1,3 +1,4 @@
+import { findApplicationMove } from '../../cluster/queries/application-node.js';
 import {
   findEligibleNodes,
   findMissingFlag,
@@ -65,6 +66,9 @@ export function findObstacle(
   all: readonly ObservedInstance[] = observeAll(state, service.id),
 ): string | null {
   if (service.applicationNodeId === null) {
+    // A new application has no node until the leader's next pass.
+    const isNew = nowMs - service.createdAt < MIN_BLOCKED_MS;
+    if (isNew && findApplicationMove(state, service, () => true) !== null) return null;
     const spec = withOptions(toInstanceSpec(service, getVersion(service)), {
       application: '',
       volumes: NO_VOLUMES,

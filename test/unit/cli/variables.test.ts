@@ -199,7 +199,12 @@ t.test('an application takes variables from .env, and never a $NAME for their va
   t.same(readService([image]), { image: 's:latest' });
   for (const field of ['env: { A: $U }', 'run: [serve, $VERSION]'])
     t.throws(() => named(field), { message: /is not replaced: write \$\{/ });
-  t.same(named('run: [sh, -c, $S $$VERSION]').content['services'], {
-    a: { command: ['sh', '-c', '$S $VERSION'] },
+  t.same(named('run: [sh, -c, $E $$VERSION]').content['services'], {
+    a: { command: ['sh', '-c', '$E $VERSION'] },
   });
+});
+
+t.test('a user may be a number, and env_file leads to its name here', async (t) => {
+  t.same(readService(['user: 1000']), { user: '1000' });
+  t.throws(() => readService(['env_file: a.env']), { message: /env_file: write envFile$/ });
 });

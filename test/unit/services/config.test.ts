@@ -87,6 +87,9 @@ t.test('a dry run names the flag that no worker has, and instances go where it i
   t.same(await dryRun(c, { a: { ...mount('/srv/a/b'), ...web(443), network: 'bridge' } }), [
     '1 of 1 instances fit',
   ]);
+  t.match(await dryRun(c, { a: { ...mount('/b'), ...web(80) } }), [
+    /needs --allow-port 80 --allow-mount \/b$/,
+  ]);
   await join('w2', {});
   for (const [id, definition] of Object.entries(services))
     t.same(nodesOf(await c.deploy(id, { ...definition, mode: 'global' })), ['w2']);

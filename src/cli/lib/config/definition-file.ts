@@ -257,6 +257,8 @@ export class DefinitionFile {
       return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
     }
     if (key === 'content' && parent[2] === 'files') return this.#toText(field, path);
+    if (key === 'user') return this.#toText(field, path);
+    if (key === 'env_file' && parent[0] === 'services') throw this.errorAt(path, 'write envFile');
     if (TEXT_MAPS.includes(key))
       return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
     if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, path);

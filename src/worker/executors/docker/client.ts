@@ -189,6 +189,13 @@ export class DockerClient {
     await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
   }
 
+  /** Takes a network in the form of Podman's own API. */
+  async createPodmanNetwork(network: object): Promise<void> {
+    await this.#request(async (docker) =>
+      text(await openStream(docker, 'POST', `${LIBPOD}/networks/create`, network)),
+    );
+  }
+
   /** Does nothing if the network is gone, or in use, for which each engine has its own status. */
   async removeNetwork(id: string): Promise<void> {
     await this.#request((docker) => docker.getNetwork(id).remove()).catch(

@@ -4,7 +4,7 @@ import type { Logger } from '../../../shared/logger.js';
 import { type ContainerSummary, DockerApiError, type DockerClient } from './client.js';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { PolicyError } from './policy.js';
-import { chooseAddress, getLowerHalf } from './subnets.js';
+import { chooseAddress, getLowerHalf, getMiddle } from './subnets.js';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';
@@ -204,14 +204,33 @@ export class ApplicationNetworks {
     const Subnet = await this.#findSubnet(probe);
     await docker.removeNetwork(probe);
     if (Subnet === undefined) return;
+    if (this.#isPodman) return this.#createOnPodman(name, Subnet, common.Labels);
     await docker.createNetwork({
       ...common,
       Name: name,
       IPAM: { Driver: 'default', Config: [{ Subnet, IPRange: getLowerHalf(Subnet) }] },
       // Docker before 25 lets two simultaneous calls take one name, but not one interface.
-      Options: this.#isPodman
-        ? { isolate: 'strict' }
-        : { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
+      Options: { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
+    });
+  }
+
+  /** Only `strict` keeps Podman's default network out, and its Docker API does not pass that on. */
+  async #createOnPodman(name: string, subnet: string, labels: object): Promise<void> {
+    const subnets = [{ subnet, lease_range: { end_ip: getMiddle(subnet, -1) } }];
+    const create = (isolate: string): Promise<void> =>
+      this.#docker.createPodmanNetwork({
+        name,
+        labels,
+        subnets,
+        dns_enabled: true,
+        options: { isolate },
+      });
+    await create('strict').catch((error: Error) => {
+      if (!error.message.includes('"strict"')) throw error;
+      const text =
+        'this Podman has no strict isolation, so plain tasks reach the private ports of applications: upgrade it';
+      this.#logger.log('warn', text, { code: 'firewallMissing' });
+      return create('true');
     });
   }
 

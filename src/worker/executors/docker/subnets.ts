@@ -8,21 +8,27 @@ import { createHash } from 'node:crypto';
 export const getLowerHalf = (subnet: string): string =>
   subnet.replace(/\d+$/, (bits) => `${Number(bits) + 1}`);
 
+/** The first address of the upper half, plus `offset`. */
+export function getMiddle(subnet: string, offset: number): string {
+  const bytes = Buffer.from(subnet.split(/[./]/, 4).map(Number));
+  bytes.writeUInt32BE(bytes.readUInt32BE() + countHalf(subnet) + offset);
+  return bytes.join('.');
+}
+
+const countHalf = (subnet: string): number => 2 ** (31 - Number(subnet.split('/')[1]));
+
 /** The first free address of the upper half, in an order that `key` decides; or null if it is full. */
 export function chooseAddress(
   subnet: string,
   key: string,
   taken: ReadonlySet<string | null | undefined>,
 ): string | null {
-  const [base = '', bits] = subnet.split('/');
-  const half = 2 ** (31 - Number(bits));
-  const bytes = Buffer.from(base.split('.').map(Number));
-  const first = bytes.readUInt32BE() + half;
-  const offset = createHash('sha256').update(key).digest().readUInt32BE();
   // The last address is for broadcasts.
-  for (let step = 0; step < half - 1; step++) {
-    bytes.writeUInt32BE(first + ((offset + step) % (half - 1)));
-    if (!taken.has(bytes.join('.'))) return bytes.join('.');
+  const count = countHalf(subnet) - 1;
+  const offset = createHash('sha256').update(key).digest().readUInt32BE();
+  for (let step = 0; step < count; step++) {
+    const address = getMiddle(subnet, (offset + step) % count);
+    if (!taken.has(address)) return address;
   }
   return null;
 }

@@ -54,7 +54,8 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
   });
   const { services } = client;
   const deploy = async (id: string, definition: ServiceDefinition) => {
-    const { changes } = await client.apply({ services: { [id]: definition } }, { replace: true });
+    const source = 'services.upsert';
+    const { changes } = await client.apply({ services: { [id]: definition } }, { source });
     return services.waitFor(id, { version: changes[0]?.version });
   };
   const readLine = async (id = ''): Promise<string> => {

@@ -6,6 +6,7 @@ export const E2E_FILES: readonly string[] = [
   'chaos/hostile',
   'chaos/programs',
   'e2e/agent',
+  'e2e/agent-deploy',
   'e2e/agent-directory',
   'e2e/agent-faults',
   'e2e/agent-joining',

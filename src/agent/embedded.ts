@@ -7,7 +7,7 @@ import { ConfigError } from '../manager/shared/config.js';
 import type { UnaryTransport } from '../protocol/transport.js';
 import { systemClock } from '../shared/clock.js';
 import { type Logger, toLogger } from '../shared/logger.js';
-import { packageVersion } from '../shared/package.js';
+import { getProcessWide } from '../shared/process-wide.js';
 import { createConnectionChannel } from '../worker/connection/thread.js';
 import {
   parseCloseOptions,
@@ -29,21 +29,13 @@ export interface Share {
   readonly close: (options?: WorkerCloseOptions) => Promise<void>;
 }
 
-/** By the real path of their directory. A development server may load this module many times. */
-function getOpenAgents(): Map<string, EmbeddedAgent> {
-  const globals = globalThis as Record<symbol, Map<string, EmbeddedAgent>>;
-  const key = Symbol.for(`quorate.agents.${packageVersion()}`);
-  globals[key] ??= new Map();
-  return globals[key];
-}
-
 /** Starts the agent of a directory, unless this process has one. Rejects like `startAgent`. */
 export async function shareAgent(options: AgentOptions): Promise<Share> {
   const { dataDir, signal } = options;
   if (typeof dataDir !== 'string' || dataDir === '')
     throw new ConfigError('dataDir is missing: give the directory for the data of this agent');
   const path = toRealPath(dataDir);
-  const agents = getOpenAgents();
+  const agents = getProcessWide('agents', new Map<string, EmbeddedAgent>());
   for (let open = agents.get(path); open !== undefined; open = agents.get(path)) {
     // The options or the signal of an earlier call may be the reason why it fails.
     await unlessAborted(Promise.allSettled([open.started]), signal);

@@ -16,7 +16,7 @@ import { ignoreInGit } from '../shared/git-ignore.js';
 import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
 import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
-import type { ManagerInfo } from './messages.js';
+import type { ManagerInfo, ManagerSetup } from './messages.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */
 const LOCK_WAIT_MS = 2000;
@@ -26,7 +26,7 @@ const MAX_LINE_BYTES = 64 << 20;
 /** A line from the holder. Any byte in the other direction requests `metrics`. */
 export type HolderMessage =
   /** Sent when the manager serves, and again with each new token. */
-  | { readonly type: 'ready'; readonly info: ManagerInfo }
+  | { readonly type: 'ready'; readonly info: ManagerInfo; readonly flags: ManagerSetup['flags'] }
   | { readonly type: 'metrics'; readonly text: string };
 
 export interface Sharing {
@@ -34,6 +34,8 @@ export interface Sharing {
   accept(joiner: Socket): void;
   /** Receives the messages of each holder until then. A rejection ends the wait for the lock. */
   onMessage(message: HolderMessage, holder: Socket): Promise<void>;
+  /** Called before each attempt to succeed a holder. A throw ends the wait too. */
+  beforeTakeover(): void;
 }
 
 export const sendToJoiner = (joiner: Socket, message: HolderMessage): void =>
@@ -57,7 +59,8 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
         await sharing?.onMessage(message, holder);
       }
     }
-    if (!hasJoined) await prepareFolder(directory);
+    if (hasJoined) sharing?.beforeTakeover();
+    else await prepareFolder(directory);
     const lock = await lockFolder(path, sharing?.accept).catch((error: unknown) => {
       throw openFailed(directory, error);
     });

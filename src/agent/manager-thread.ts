@@ -4,9 +4,11 @@
  * the worker.
  */
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import { keepChunks } from './keep-chunks.js';
 import { AgentThread } from './thread.js';
 import type { ThreadSetup } from './messages.js';
 
+if (import.meta.filename.endsWith('.cjs')) keepChunks(import.meta.filename);
 // In a thread, `exit` ends only the thread. That frees its locks.
 void new AgentThread(workerData as ThreadSetup, parentPort as MessagePort)
   .run()

@@ -7,6 +7,7 @@ import { ConfigError } from '../manager/shared/config.js';
 import type { Logger } from '../shared/logger.js';
 import { hostConnections } from '../worker/connection/host.js';
 import { AgentDialer } from './dialer.js';
+import { watchDirectory } from './directory-watch.js';
 import { getAgentFolder, toRealPath, unmarkServing } from './files.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
 import { differentAgent } from './messages.js';
@@ -26,6 +27,7 @@ export class AgentThread {
   /** Null until this thread's own manager serves. */
   #info: ManagerInfo | null = null;
   #nodeNumber: number | null = null;
+  #checkDirectory = (): void => {};
   /** Whether the application waits for metrics. The request is repeated after a takeover. */
   #wantsMetrics = false;
 
@@ -58,6 +60,7 @@ export class AgentThread {
     if (local !== null) hostConnections(local.connections, this.#dialer.open);
     const sharing = embedded && {
       accept: (joiner: Socket) => this.#accept(joiner),
+      beforeTakeover: () => this.#checkDirectory(),
       onMessage: (message: HolderMessage, holder: Socket) =>
         this.#onHolderMessage(message, holder, settings.at.api, directory),
     };
@@ -66,7 +69,7 @@ export class AgentThread {
     const dataDir = isTakeover ? realPath : directory;
     const onStarted = this.#dialer.expectManager();
     this.#post({ type: 'locked' });
-    this.#nodeNumber ??= await lockNode(directory);
+    this.#nodeNumber ??= await this.#takeNode(directory);
     const nodeNumber = this.#nodeNumber;
     // A process that has only joined does not load the manager.
     const { startAgentManager } = await import('./manager.js');
@@ -83,7 +86,8 @@ export class AgentThread {
       onReady: (info) => {
         this.#info = info;
         this.#post({ type: 'ready', info, nodeNumber });
-        for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'ready', info });
+        for (const joiner of this.#joiners)
+          sendToJoiner(joiner, { type: 'ready', info, flags: this.#setup.flags });
       },
     });
     if (manager === null) return;
@@ -127,8 +131,11 @@ export class AgentThread {
     const { info } = message;
     const { name = info.name } = this.#setup.flags;
     if (info.address !== address || info.name !== name) throw differentAgent(info);
+    if (this.#holder === null) this.#warnOfOtherFlags(message.flags);
     this.#holder = holder;
-    this.#nodeNumber ??= await lockNode(directory);
+    // A takeover must also work while npm installs the packages again.
+    await import('../../storage/level-storage.js');
+    this.#nodeNumber ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
     this.#post({
       type: 'ready',
@@ -138,13 +145,33 @@ export class AgentThread {
     this.#requestMetrics();
   }
 
+  async #takeNode(directory: string): Promise<number> {
+    const number = await lockNode(directory);
+    this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
+    return number;
+  }
+
+  /** They are not refused, because a reload is how an application changes them. */
+  #warnOfOtherFlags(theirs: ManagerOptions): void {
+    const own = this.#setup.flags;
+    const names = (Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[]).filter(
+      (name) => name !== 'dataDir' && name !== 'name' && String(own[name]) !== String(theirs[name]),
+    );
+    if (names.length > 0)
+      this.#createLogger({}).log(
+        'warn',
+        `the manager of this directory runs with other options: ${names.join(', ')}. Those of this process apply when it takes the manager over`,
+      );
+  }
+
   #accept(joiner: Socket): void {
     this.#joiners.add(joiner);
     joiner.on('close', () => this.#joiners.delete(joiner));
     joiner.on('data', () =>
       this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
     );
-    if (this.#info !== null) sendToJoiner(joiner, { type: 'ready', info: this.#info });
+    if (this.#info !== null)
+      sendToJoiner(joiner, { type: 'ready', info: this.#info, flags: this.#setup.flags });
   }
 
   #requestMetrics(): void {

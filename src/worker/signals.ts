@@ -1,4 +1,5 @@
 import { isWindows } from '../../system/platform.js';
+import { getProcessWide } from '../shared/process-wide.js';
 import type { WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -24,7 +25,9 @@ const workers = new Set<Closable>();
 let draining = false;
 
 /** Returns an undo function. An application with its own listener must call close() itself. */
-export function closeOnSignals(worker: Closable): () => void {
+export const closeOnSignals = getProcessWide('closeOnSignals', addWorker);
+
+function addWorker(worker: Closable): () => void {
   // Prepended, so that it still sees the application's `once` listeners, which are removed as they
   // run.
   if (workers.size === 0) for (const signal of SIGNALS) process.prependListener(signal, onSignal);

@@ -5,6 +5,7 @@ import {
   type Worker as Thread,
 } from 'node:worker_threads';
 import { systemClock, type Timer } from '../../shared/clock.js';
+import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
 import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';
@@ -47,13 +48,13 @@ interface SharedThread {
 }
 let shared: SharedThread | null = null;
 let lastWorker = 0;
-const counts = new Int32Array(new SharedArrayBuffer(8));
+const counts = getProcessWide('counts', new Int32Array(new SharedArrayBuffer(8)));
 /** The main loop ticks while any worker has connections. */
-let openWorkers = 0;
-let ticker: Timer | null = null;
+const ticking = getProcessWide('ticking', { workers: 0, timer: null as Timer | null });
 
 /** When the main loop ticked last, or -1 if no worker has connections. */
-export const getLastTick = (): number => (openWorkers === 0 ? -1 : Atomics.load(counts, LAST_TICK));
+export const getLastTick = (): number =>
+  ticking.workers === 0 ? -1 : Atomics.load(counts, LAST_TICK);
 
 /**
  * Opens the connections of one worker in the connection thread. That thread responds to the
@@ -97,7 +98,7 @@ function connect(
   onClose: () => void,
 ): ConnectionPort {
   const worker = ++lastWorker;
-  if (openWorkers++ === 0) tick();
+  if (ticking.workers++ === 0) tick();
   post(state, worker, { type: 'open', credentials });
   const client = new ConnectionClient({
     managers,
@@ -106,7 +107,7 @@ function connect(
     receive: (timeoutMs) => receive(state, worker, timeoutMs),
     onClose: () => {
       state.clients.delete(worker);
-      if (--openWorkers === 0) ticker?.cancel();
+      if (--ticking.workers === 0) ticking.timer?.cancel();
       onClose();
     },
   });
@@ -180,7 +181,7 @@ function start(): SharedThread {
 function tick(): void {
   // A block begins at any time before the next tick. The middle is the best guess.
   Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
-  ticker = systemClock.after(TICK_INTERVAL_MS, tick);
+  ticking.timer = systemClock.after(TICK_INTERVAL_MS, tick);
 }
 
 function stop(state: SharedThread): void {

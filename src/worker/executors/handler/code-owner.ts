@@ -1,4 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
+import { getProcessWide } from '../../../shared/process-wide.js';
 
 /** An attempt whose code runs in this process, together with that of others. */
 export interface CodeOwner {
@@ -12,7 +13,7 @@ export interface CodeOwner {
   onUncaughtError(error: unknown): void;
 }
 
-const owner = new AsyncLocalStorage<CodeOwner>();
+const owner = getProcessWide('codeOwner', new AsyncLocalStorage<CodeOwner>());
 
 /** Calls `code`. The attempt is responsible for everything that this starts, also later. */
 export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(attempt, code);

@@ -1,4 +1,5 @@
 import { inspect } from 'node:util';
+import { getProcessWide } from '../../../shared/process-wide.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
 import { getLastTick } from '../../connection/thread.js';
@@ -21,8 +22,13 @@ interface ExitListener {
 }
 const workers = new Set<ExitListener>();
 
-/** Returns a function that uninstalls the handlers. */
-export function installFaultHandlers(worker: ExitListener): () => void {
+/**
+ * Returns a function that uninstalls the handlers. Copies of the package share them, or each would
+ * take the other's listener for that of the application.
+ */
+export const installFaultHandlers = getProcessWide('installFaultHandlers', install);
+
+function install(worker: ExitListener): () => void {
   if (workers.size === 0) {
     // Before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);

@@ -3,7 +3,7 @@ import type { HandlerInfo } from './describe.js';
 
 /** The handlers of one `startAgent`. */
 export interface HandlerSet {
-  readonly executor: Executor;
+  readonly executor: Executor & { endIdleThreads?(): void };
   readonly info: HandlerInfo;
   /** The ends of its running attempts, by epoch. */
   readonly running: Map<number, Promise<unknown>>;
@@ -54,6 +54,9 @@ export class HandlerSets implements Executor {
   add(set: HandlerSet): void {
     this.#offered.push(set);
     this.#index();
+    // A development server adds a set with each edit, and closes none.
+    const used = new Set(this.#byName.values());
+    for (const each of this.#offered) if (!used.has(each)) each.executor.endIdleThreads?.();
   }
 
   withdraw(set: HandlerSet): void {

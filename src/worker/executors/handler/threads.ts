@@ -61,6 +61,8 @@ export type ThreadEvent =
 export interface HandlerThreads extends Executor {
   /** The module's handlers. Rejects if it cannot be loaded. */
   readonly handlers: Promise<HandlerInfo>;
+  /** Ends the threads that run nothing. Later attempts start new ones. */
+  endIdleThreads(): void;
   close(): void;
 }
 
@@ -111,6 +113,9 @@ export function createHandlerThreads(options: {
       waiting.push(attempt);
       startWaiting();
       return attempt;
+    },
+    endIdleThreads() {
+      for (const thread of all) if (thread.isFree) thread.end();
     },
     close() {
       closed = true;

@@ -1,0 +1,105 @@
+/** What deployments and bundlers do to an application that runs. */
+import { spawnSync } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
+import { join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import t, { type Test } from '../exact-tap.js';
+import type { AgentOptions, startAgent } from '../../src/agent/index.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { packageRoot } from '../package-root.js';
+import { temporary, waitFor } from './cluster.js';
+
+t.setTimeout(600_000);
+
+/** Returns the folder of the bundle in a copy of the package. */
+function install(t: Test): string {
+  const root = temporary(t);
+  mkdirSync(join(root, 'dist'));
+  for (const name of ['dist/lib', 'package.json'])
+    cpSync(join(packageRoot(), name), join(root, name), { recursive: true });
+  symlinkSync(join(packageRoot(), 'node_modules'), join(root, 'node_modules'));
+  return join(root, 'dist/lib');
+}
+
+async function start(t: Test, lib: string, options: AgentOptions) {
+  const copy: { startAgent: typeof startAgent } = createRequire(lib)(join(lib, 'agent.cjs'));
+  const agent = await copy.startAgent({ logger: silentLogger, ...options });
+  t.teardown(() => agent.close());
+  return agent;
+}
+
+/** The next agent then joins as if it were in another process. */
+function forgetAgents(): void {
+  for (const key of Object.getOwnPropertySymbols(globalThis))
+    if (key.description?.startsWith('quorate.agents.')) Reflect.deleteProperty(globalThis, key);
+}
+
+t.test('agents outlive the files of their package, but not their directory', async (t) => {
+  const dataDir = join(temporary(t), 'data');
+  const warnings: string[] = [];
+  const logger = { info() {}, error() {}, warn: (text: string) => warnings.push(text) };
+  const deploy = async (manager = {}) => {
+    const lib = install(t);
+    forgetAgents();
+    const signal = AbortSignal.timeout(60_000);
+    const handlers = { one: () => 1 };
+    const agent = await start(t, lib, { dataDir, handlers, manager, logger, signal });
+    rmSync(lib, { recursive: true });
+    return agent;
+  };
+  const first = await deploy();
+  const second = await deploy();
+  t.match(await first.metrics(), /^quorate_tasks/m);
+  await first.close();
+  t.equal(await second.client.run('one', null), 1);
+
+  const third = await deploy({ lease: '9s' });
+  t.match(
+    warnings.filter((text) => text.includes('other options')),
+    [/: lease\./],
+  );
+  rmSync(dataDir, { recursive: true, maxRetries: 5 });
+  for (const { failed } of [second, third])
+    t.match(await failed, { code: 'storageWriteFailed', message: /was deleted or moved/ });
+  t.equal(existsSync(dataDir), false, 'no empty cluster takes its place');
+});
+
+t.test('the threads of replaced handlers end, and start again when they are needed', async (t) => {
+  const home = temporary(t);
+  const edit = (version: number) => {
+    const file = join(home, `${version}.mjs`);
+    writeFileSync(file, `export default { version: () => ${version} };`);
+    const options = { dataDir: join(home, 'data'), handlers: pathToFileURL(file) };
+    return start(t, join(packageRoot(), 'dist/lib'), options);
+  };
+  let ended = 0;
+  process.on('worker', (thread) => thread.once('exit', () => ended++));
+  const first = await edit(1);
+  const second = await edit(2);
+  await waitFor('the end of the first thread', () => ended === 1);
+  t.equal(await first.client.run('version', null), 2);
+  await second.close();
+  t.equal(await first.client.run('version', null), 1);
+});
+
+t.test('workers of two copies of the package act as those of one', async (t) => {
+  const libs = JSON.stringify([install(t), join(packageRoot(), 'dist/lib')]);
+  const run = (last: string) => {
+    const script = `
+      for (const lib of ${libs}) {
+        const { Worker } = require(lib + '/worker.cjs');
+        const worker = new Worker({ managers: ['http://127.0.0.1:1'], handlers: {}, dataDir: null });
+        worker.start().catch(() => {});
+        worker.close = async () => console.log('closed');
+      }
+      setImmediate(() => { ${last} });`;
+    const options = { encoding: 'utf8', timeout: 60_000, killSignal: 'SIGKILL' } as const;
+    return spawnSync(process.execPath, ['-e', script], options);
+  };
+  t.match(run('throw new Error("of the application")'), {
+    status: 1,
+    stderr: /of the application/,
+  });
+  t.match(run('process.kill(process.pid)'), { signal: 'SIGTERM', stdout: 'closed\nclosed\n' });
+});

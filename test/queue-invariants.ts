@@ -2,12 +2,18 @@ import { getNodeReason } from '../src/cluster/queries/avoid.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
 import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { delayReason, dueSinceMs } from '../src/cluster/state/queue.js';
-import { classBytes, groupBytes, LANE_BYTES, QUEUE_BYTES } from '../src/cluster/state/sizes.js';
+import {
+  classBytes,
+  groupBytes,
+  haltBytes,
+  LANE_BYTES,
+  QUEUE_BYTES,
+} from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { findHold } from '../src/cluster/state/queues/holds.js';
 import { queueView } from '../src/cluster/queries/queues.js';
 import { invariant } from '../src/model/invariant.js';
-import type { Task } from '../src/model/model.js';
+import { groupSeqOf, type Task } from '../src/model/model.js';
 import { QUEUE_SETTINGS, schedulingQueueOf } from '../src/model/queue.js';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
@@ -26,6 +32,8 @@ export function checkNamedQueues(state: ClusterState): void {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
     if (queue.kind === 'job') checkReasons(state, queue, tasks.get(queue.name) as Task[]);
     bytes += QUEUE_BYTES;
+    for (const { items } of queue.halts.values())
+      for (const { halt } of items) bytes += haltBytes(halt);
     for (const name in queue.settings.groupLimits) bytes += groupBytes(name);
     for (const schedulingClass of queue.classes) bytes += classBytes(schedulingClass);
     for (const { name, lanes } of queue.groups.values())
@@ -100,7 +108,8 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
   const tasks: TaskEntry[] = [];
   for (let task = group.first; task !== null; task = task.next as TaskEntry | null) {
     invariant(
-      task.own.group === group.name && task.queuedSeq > (tasks.at(-1)?.queuedSeq ?? 0),
+      task.own.group === group.name &&
+        tasks.slice(-1).every((last) => groupSeqOf(last) < groupSeqOf(task)),
       'a group lists its tasks in order',
       task.id,
     );

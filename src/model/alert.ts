@@ -36,6 +36,7 @@ export const ALERT_LEVELS = {
   queuePaused: 'warn',
   queueLate: 'warn',
   queueFull: 'warn',
+  groupHalted: 'bad',
 } as const;
 /** The kind of an alert. It does not change between releases. */
 export type AlertCode = keyof typeof ALERT_LEVELS;

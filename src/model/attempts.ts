@@ -1,4 +1,5 @@
 import type { Attempt, AttemptOutcome, Task } from './model.js';
+import { isJob } from './kind.js';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */
 export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'timeout';
@@ -20,6 +21,10 @@ export const attemptLimit = (
   'status' in task
     ? task.options.maxAttempts + task.status.lostAttempts
     : task.maxAttempts + task.lostAttempts;
+
+/** Whether the task must not start again by itself once its code may have run. */
+export const isAtMostOnce = ({ options }: Task): boolean =>
+  options.maxAttempts === 1 && isJob(options);
 
 /** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
 export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean =>

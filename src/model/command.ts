@@ -71,7 +71,7 @@ type CommandBody =
   | { readonly type: 'wake'; readonly taskId: TaskId; readonly name: string }
   /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
   | { readonly type: 'pause'; readonly queue: string | null }
-  | { readonly type: 'resume'; readonly queue: string | null }
+  | { readonly type: 'resume'; readonly queue: string | null; readonly after?: TaskId }
   /** Patches the queue's current settings if `merge` is set, else the default settings. */
   | {
       readonly type: 'upsertQueue';
@@ -403,6 +403,7 @@ export type Outcome =
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }
   | { readonly code: 'tooManyGroupLimits'; readonly queue: string }
+  | { readonly code: 'haltNeedsOrder'; readonly queue: string }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
   /** A `handlersOnly` command targets a task or schedule that runs a program or container. */

@@ -435,6 +435,8 @@ export const NEW_STATUS = {
   inheritsSeq: false,
   /** Its place among the waiting tasks since it was postponed, or 0. Read it with `placeOf`. */
   postponedSeq: 0,
+  /** Its place in its group from before a retry, or 0. Read it with `groupSeqOf`. */
+  groupSeq: 0,
   /** Its place as begun work or as a child (scheduler/begun-work.ts), or 0. Read it with `placeOf`. */
   begunPlace: 0,
   /**
@@ -488,6 +490,10 @@ export const revisionOf = ({ status, submitted }: Task): Revision =>
 /** A task's place among the waiting tasks of its priority. The lowest starts first. */
 export const placeOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
   status.begunPlace || status.postponedSeq || queuedSeq;
+
+/** The order of the tasks in an ordered group. */
+export const groupSeqOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
+  status.groupSeq || queuedSeq;
 
 /** The place at which begun work starts out: before every task that has not begun. */
 export const FIRST_PLACE = 0.5;

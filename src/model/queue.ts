@@ -1,6 +1,7 @@
 import type { ClusterTime } from './time.js';
 import type { TaskKind } from './kind.js';
 import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
+import type { TaskId } from './ids.js';
 
 /** The queue of programs and containers that name none. */
 export const DEFAULT_QUEUE = 'default';
@@ -111,6 +112,16 @@ export interface GroupRecord {
   readonly bucket: RateBucket | null;
   /** Missing if it has not been postponed. */
   readonly heldUntil?: ClusterTime;
+}
+
+/** A failed task that keeps its place in an ordered group, so that no later task starts. */
+export interface Halt {
+  readonly taskId: TaskId;
+  readonly queue: string;
+  readonly group: string;
+  readonly groupSeq: number;
+  /** The workflows and dependencies without which the task could not be retried. */
+  readonly needs: readonly TaskId[];
 }
 
 /** Why a task is pending. docs/guides/scheduling.md explains each. */

@@ -213,7 +213,7 @@ const ROWS = {
     response: workflows.WorkflowTasksResponseSchema,
   },
   pause: { body: cluster.PauseBodySchema, response: cluster.PausesResponseSchema },
-  resume: { body: cluster.PauseBodySchema, response: cluster.PausesResponseSchema },
+  resume: { body: cluster.ResumeBodySchema, response: cluster.PausesResponseSchema },
   listQueues: {
     query: Query({
       order: Type.Enum(['name', 'urgency'], {

@@ -2,7 +2,7 @@ import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
 import { urgentFirst } from '../cluster/state/queues/groups.js';
 import { findQueueHold } from '../cluster/state/queues/holds.js';
 import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
-import { placeOf, type Task } from '../model/model.js';
+import { groupSeqOf, placeOf, type Task } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import type { Explanation } from '../protocol/schemas/tasks.js';
 import type { Scope } from './node-index.js';
@@ -12,7 +12,7 @@ import { isJob } from '../model/kind.js';
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;
 
-const submittedFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
+const submittedFirst = (a: Task, b: Task): boolean => groupSeqOf(a) < groupSeqOf(b);
 
 /**
  * The other jobs on `nodes`, which are those that could run the due job.

@@ -327,6 +327,8 @@ function describeLimit(
   if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
   if (limit === 'groupPostponed')
     return `A handler has postponed its group ${task.own.group}${end}.`;
+  if (limit === 'halted')
+    return `Its group ${task.own.group} is halted, because task ${ahead} has failed. Run quorate retry ${ahead}, or continue without it: quorate queues resume ${queueOf(task)} --after ${ahead}.`;
   if (limit === 'ordered')
     return `Its group ${task.own.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
   return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;

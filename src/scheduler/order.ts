@@ -13,6 +13,7 @@ import {
   ranksFirst,
   TURN_INCREMENT,
   urgentFirst,
+  findHalt,
 } from '../cluster/state/queues/groups.js';
 import { Heap, setHeapIndex } from '../cluster/state/heap.js';
 import { isPaused } from '../cluster/state/queues/paused.js';
@@ -173,6 +174,7 @@ export class TaskOrder {
       const group = this.#getGroup(queue, task.own.group);
       if (seen.has(group)) return false;
       seen.add(group);
+      if (queue.entry?.halts.has(task.own.group)) return false;
       const last = queue.entry?.groups.get(task.own.group)?.last;
       return last == null || last.id === group.succeeded;
     };
@@ -289,6 +291,7 @@ export class TaskOrder {
     let { first } = group;
     if (first?.id === this.#getGroup(queue, group.name).succeeded)
       first = first.next as TaskEntry | null;
+    if (findHalt(group, first) !== null) return;
     if (first?.lane === lane && first.queued === 'grouped')
       this.#addStream(queue, [first].values(), schedulingClass, schedulingClass);
   }

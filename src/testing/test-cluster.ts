@@ -203,7 +203,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     const target = { nodeId: node.id, session: node.session };
     const items = [...(isFree ? node.assigned.values() : [])].map(
       ({ id, status: { epoch } }) =>
-        ({ taskId: id, epoch, state: 'released', result: NO_RESULT }) as const,
+        ({ taskId: id, epoch, state: 'released', result: NO_RESULT, rejected: true }) as const,
     );
     await replica.propose(
       [

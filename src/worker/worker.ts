@@ -653,7 +653,8 @@ export class Worker {
 
   /**
    * Stops accepting tasks, waits up to `timeout` for running ones, and releases the rest: they run
-   * elsewhere without losing an attempt. Rejects, and keeps running, if an option is invalid.
+   * elsewhere without losing an attempt, or fail if they have `maxAttempts: 1`.
+   * Rejects, and keeps running, if an option is invalid.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
     const { drainMs, graceMs } = parseCloseOptions(options);

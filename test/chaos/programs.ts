@@ -203,11 +203,10 @@ async function round(
   for (const plan of staying) {
     if (!plan.ignoresSigterm && !existsSync(join(directory, `${plan.id}.saved`)))
       throw broken(plan, 'was not given time to save its work');
-    // It would run again on the next worker.
-    if (workerEnd === 'workerStops')
-      await client.cancel(plan.id).catch(async () => {
-        throw broken(plan, `was not returned: ${JSON.stringify(await client.getTask(plan.id))}`);
-      });
+    if (workerEnd !== 'workerStops') continue;
+    const task = await client.getTask(plan.id);
+    if (task.state !== 'failed' || task.attempts.at(-1)?.outcome !== 'lost')
+      throw broken(plan, `did not fail with its only attempt: ${JSON.stringify(task)}`);
   }
 }
 

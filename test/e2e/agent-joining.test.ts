@@ -151,7 +151,7 @@ t.test('within a process, a newer handler replaces the older until it is closed'
   symlinkSync(dataDir, join(home, 'link'));
   const third = await start(3, { dataDir: join(home, 'link'), worker: { capacity: { slots: 3 } } });
   t.equal(first.worker.slots, 3);
-  const released = first.client.run('hangsIn3', 0, { maxAttempts: 1 });
+  const released = first.client.run('hangsIn3', 0, { backoff: { delay: '1h' } });
   await waitFor('the handler', () => hanging === 1);
   await third.close();
   t.equal(await released, 2);

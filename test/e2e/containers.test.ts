@@ -419,7 +419,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         sh(
           'again',
           'trap "exit 0" TERM; until [ -e /in/second ]; do sleep 0.1; done',
-          {},
+          { maxAttempts: 2 },
           { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
         ),
       );

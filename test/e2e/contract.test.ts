@@ -224,14 +224,16 @@ const ENDINGS: Record<string, (s: Subject, t: Test) => Promise<void>> = {
   },
   async 'its worker stops: finished work counts, other work runs again for free'(s) {
     const finishes = await s.begin('ignores');
-    const givesUp = await s.begin('obeys', { maxAttempts: 1 });
-    const tooSlow = await s.begin('ignores', { maxAttempts: 1, stopTimeout: 10 });
+    const givesUp = await s.begin('obeys');
+    const tooSlow = await s.begin('ignores', { stopTimeout: 10 });
+    const once = await s.begin('obeys', { maxAttempts: 1 });
     const stopped = s.stopWorker();
     for (const id of [givesUp, tooSlow]) await s.until(id, ({ state }) => state === 'pending');
     for (const id of [finishes, givesUp, tooSlow]) s.go(id);
     await stopped;
     await s.startWorker();
     await s.expect(finishes, 'succeeded: succeeded', 'begun');
+    await s.expect(once, 'failed: lost', 'begun saved');
     await s.expect(givesUp, 'succeeded: released succeeded', 'begun saved begun');
     await s.expect(tooSlow, 'succeeded: released succeeded', 'begun begun');
   },

@@ -81,7 +81,7 @@ t.test(
     await client.submit({
       id: 'beside',
       run: { type: 'handler', name: 'untilThere', input: { file } },
-      maxAttempts: 1,
+      maxAttempts: 2,
     });
     await running('beside');
     const run = { type: 'handler', name: 'compute', input: { file: `${file}-never` } } as const;

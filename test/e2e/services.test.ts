@@ -287,7 +287,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   );
   t.match(await cluster.cli('apply', join(folder, 'workers.yaml')), { code: 0 });
   const submit = (id: string, input: number) =>
-    client.submit({ id, run: { type: 'handler', name: 'wait', input }, maxAttempts: 1 });
+    client.submit({ id, run: { type: 'handler', name: 'wait', input }, maxAttempts: 2 });
   await submit('short', 12_000);
   await submit('long', 3_600_000);
   await waitFor('the jobs', async () => (await client.getTask('long')).state === 'running');

@@ -106,7 +106,7 @@ t.test(
           'if [ "$QUORATE_NODE_ID" = w1 ]; then echo $$; exec sleep 600; fi; echo again',
         ],
       },
-      maxAttempts: 1,
+      maxAttempts: 2,
       backoff: { delay: 60_000 },
     });
     const file = join(temporary(t), 'end');
@@ -153,7 +153,7 @@ t.test(
     t.match(
       task,
       { state: 'succeeded', nodeId: 'w2', attempt: 1, result: { output: 'again\n' } },
-      'its only attempt was not used up, and it did not back off',
+      'it used no attempt, and it did not back off',
     );
 
     const submitted = await client.submitMany(

@@ -180,7 +180,7 @@ export class Draw {
       concurrency: () => one(1, 2, null),
       rateLimit: () => ({ max: one(1, 1, 3), per: duration() }),
     };
-    return this.some<BodyOf<'upsertQueue'>>(
+    const options = this.some<BodyOf<'upsertQueue'>>(
       {
         ...limits,
         perGroup: () => this.some(limits, 0.5),
@@ -193,6 +193,7 @@ export class Draw {
       },
       0.35,
     );
+    return options.ordered ? { ...options, haltOnFailure: options.weight === undefined } : options;
   };
 
   scheduleOptions = (): Omit<BodyOf<'upsertSchedule'>, 'id'> => ({

@@ -46,9 +46,10 @@ export function command(): Command {
   );
   addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
-    subcommand(action, description, (client, name) =>
-      client.queues[action](name).then(() => client.queues.get(name)),
-    );
+    subcommand(action, description, async (client, name, { after }) => {
+      await client.queues[action](name, typeof after === 'string' ? { after } : {});
+      return client.queues.get(name);
+    });
   return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
     .addOption(
@@ -78,6 +79,9 @@ export function command(): Command {
       toggle(
         'resume',
         'Start the tasks of a paused or postponed queue again, and of its postponed groups.',
+      ).option(
+        '--after <task>',
+        'only let a halted group continue, without this failed task and those before it',
       ),
     );
 }
@@ -177,6 +181,10 @@ function formatQueue(queue: QueueView): string {
     ['held back by', queue.bottleneck?.detail ?? '-'],
     ...formatRecent(queue),
     ['groups', formatCount(queue.groups)],
+    ...(queue.halted?.listed ?? []).map(({ group, taskId, failed }): [string, string] => [
+      'halted',
+      `${JSON.stringify(group)} at ${taskId} (${formatCount(failed)} failed)`,
+    ]),
     ['limits', formatLimits({ concurrency, rateLimit })],
     ['per group', formatLimits(perGroup)],
     ['ordered', ordered ? 'yes' : 'no'],

@@ -79,9 +79,14 @@ export class QueuesApi {
   /**
    * Ends the pause of this queue, and the postponements of the queue and its groups. Returns the
    * remaining pauses. Needs the role operate.
+   *
+   * With `after`, the id of a failed task, it only lets that task's halted group continue: without
+   * the task, and without the failed ones before it.
+   *
+   * @throws QuorateError taskNotFound or taskNotFinished, for `after`.
    */
-  resume(name: string): Promise<PausesResponse> {
-    return this.#caller.request('resume', { body: toPauseBody(name) });
+  resume(name: string, options: { readonly after?: string } = {}): Promise<PausesResponse> {
+    return this.#caller.request('resume', { body: { ...options, ...toPauseBody(name) } });
   }
 }
 

@@ -27,6 +27,7 @@ import { getEventQueues } from '../state/event-recorder.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
 import type { Reader } from '../queries/workflows.js';
+import { isKeptByHalt, removeHalt } from '../state/queues/halts.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
@@ -36,7 +37,9 @@ export function purgeTasks(
   context: ApplyContext,
   { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
 ): Outcome {
-  clearSlots(context.state, listSlots(context, upTo, seqs), retryWindowMs, new Needs(context));
+  const { queues } = context.state;
+  const slots = listSlots(context, upTo, seqs).filter((slot) => !isKeptByHalt(queues, slot));
+  clearSlots(context.state, slots, retryWindowMs, new Needs(context));
   return { code: 'ok', revision: context.index };
 }
 
@@ -55,6 +58,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     null,
     getEventQueues(task),
   );
+  removeHalt(state.queues, id);
   clearSlots(state, [slot], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }

@@ -8,12 +8,6 @@ import { isJob } from '../../model/kind.js';
 const MIN_QUARANTINE_MS = 60_000;
 const MAX_QUARANTINE_MS = 600_000;
 
-/**
- * A worker that ended together with all managers was probably ended from outside, as when the
- * container of a single agent is killed. But a handler can also end an embedded agent.
- */
-const MAX_EXCUSED_LOSSES = 4;
-
 const POISON_TASK_ERROR =
   'poisonous: this task had lost a worker before, and now the worker process ended while it ran there alone. It is not tried any more. If something else ended the worker, submit it again';
 
@@ -32,7 +26,8 @@ export type LossCause = 'restarted' | 'rebooted' | 'replaced' | 'silent' | 'stop
  * process, for example by using all memory. So each is quarantined, and for some minutes it runs
  * only on nodes without other tasks. If a node fell silent or rebooted, that happens at the second
  * loss in a row. A task is poisonous only if the process has certainly ended while the task ran
- * alone. `outageAt` is a time at which all managers were down.
+ * alone. `outageAt` is a time at which all managers were down. A worker that ended with them was
+ * probably ended from outside, as when a single agent is killed, so that proves nothing.
  */
 export function loseTasks(
   context: ApplyContext,
@@ -61,9 +56,7 @@ export function loseTasks(
   const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
     // A task that has finished a step since its last loss has none that counts.
-    const losses = countLosses(task);
-    const isExcused =
-      losses === 0 || (lastAttempt(task).assignedAt <= outageAt && losses < MAX_EXCUSED_LOSSES);
+    const isExcused = countLosses(task) === 0 || lastAttempt(task).assignedAt <= outageAt;
     const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs && !isExcused;
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);

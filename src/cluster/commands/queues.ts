@@ -23,6 +23,7 @@ import { convertBucket } from '../../model/rate.js';
 import { groupLimitsBytes, QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { type CheckContext, checkSpace } from '../state/usage.js';
+import { removeHalt } from '../state/queues/halts.js';
 
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 
@@ -41,6 +42,7 @@ export function checkQueueSettings(context: CheckContext, command: Upsert): Outc
   const [current, next] = [getQueueSettings(queues, name), resolveSettings(state, command)];
   if (Object.keys(next.groupLimits).length > MAX_GROUP_LIMITS)
     return { code: 'tooManyGroupLimits', queue: name };
+  if (next.haltOnFailure && !next.ordered) return { code: 'haltNeedsOrder', queue: name };
   const bytes =
     (queues.byName.has(name) ? 0 : QUEUE_BYTES) +
     groupLimitsBytes(next) -
@@ -120,6 +122,9 @@ function setSettings(
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);
   markQueue(queues, queue);
+  if (!next.ordered)
+    for (const heap of queue.halts.values())
+      while (heap.first !== undefined) removeHalt(queues, heap.first.halt.taskId);
   const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);
   const named = Object.keys({ ...groupLimits, ...next.groupLimits });
   for (const name of affectsAll ? queue.groups.keys() : named) {

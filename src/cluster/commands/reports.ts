@@ -6,7 +6,7 @@ import { changeTask } from '../state/change-task.js';
 import { hasUntriedNode, variantOf } from '../queries/avoid.js';
 import { sameJson } from '../codec/json.js';
 import { withStatus } from '../../model/spec.js';
-import { getStopCause } from '../../model/attempts.js';
+import { getStopCause, isAtMostOnce } from '../../model/attempts.js';
 import { recordFailure, recordSuccess } from './health.js';
 import type {
   Outcome,
@@ -127,7 +127,10 @@ function applyToCurrent(
   if (item.state !== 'running' && item.state !== 'succeeded' && item.lease !== undefined) {
     const reason = formatReason(item.result);
     if (item.lease === 'expired') endAttempt(context, task, 'lost', reason, item.result);
-    else abandonAttempt(context, task, item.state, reason?.slice(0, MAX_REVOCATION_CHARS) ?? null);
+    else {
+      const outcome = item.state === 'released' ? getReleaseOutcome(task, item) : item.state;
+      abandonAttempt(context, task, outcome, reason?.slice(0, MAX_REVOCATION_CHARS) ?? null);
+    }
     return;
   }
   switch (item.state) {
@@ -213,11 +216,16 @@ function addRejection(
   return true;
 }
 
-function applyRelease(
-  context: ApplyContext,
-  task: TaskEntry,
-  { result, postpone, rejected }: FinalItem,
-): void {
+/** A release is free, unless it interrupted a task that must not start twice. */
+function getReleaseOutcome(task: TaskEntry, { rejected, suspend }: FinalItem): AttemptOutcome {
+  // A service replaces what a drain has stopped.
+  if (!isJob(task.options)) return task.status.evicted ? 'lost' : 'released';
+  return isAtMostOnce(task) && !rejected && suspend === undefined ? 'lost' : 'released';
+}
+
+function applyRelease(context: ApplyContext, task: TaskEntry, item: FinalItem): void {
+  const { result, postpone, rejected } = item;
+  const outcome = getReleaseOutcome(task, item);
   if (task.options.kind === 'instance' && !rejected) onInstanceReleased(context, task);
   // A postponed instance would keep its service below strength, so it is only released.
   if (postpone !== undefined && isJob(task.options)) {
@@ -228,11 +236,8 @@ function applyRelease(
     endAttempt(context, task, 'postponed', formatReason(result), result, false, delayMs);
   } else if (task.status.evicted) {
     const reason = `the drain deadline of node ${task.status.nodeId} passed`;
-    endAttempt(context, task, task.options.maxAttempts > 1 ? 'released' : 'lost', reason, {
-      ...result,
-      error: null,
-    });
-  } else endAttempt(context, task, 'released', formatReason(result), result);
+    endAttempt(context, task, outcome, reason, { ...result, error: null });
+  } else endAttempt(context, task, outcome, formatReason(result), result);
 }
 
 function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress | null): void {

@@ -8,7 +8,7 @@ import type { ClusterState, TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import { scheduleId, type TaskId } from '../../model/ids.js';
 import { isRunOf } from '../../model/schedule.js';
-import { queueOf } from '../../model/queue.js';
+import { type Halt, queueOf } from '../../model/queue.js';
 import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
 import {
   type LinkState,
@@ -43,6 +43,9 @@ import { findTask } from '../queries/views.js';
 import { changeHeader } from '../state/history/records.js';
 import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.js';
 import { endChildren, endWait, isCancelled } from './history/waits.js';
+import { removeHalt } from '../state/queues/halts.js';
+import { findOldPlace } from '../state/queues/groups.js';
+import { findOwnHalt } from './halts.js';
 
 /** A retry writes a pack of finished tasks again. */
 const WORK_PER_RETRY = 4;
@@ -54,6 +57,7 @@ type Cost = { units: number };
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
  * its last attempts and the time of its submit. What follows it in its workflow runs again too.
+ * A task that halts its group returns to its place there.
  * A handler continues after its finished steps, unless it is to start `fresh`.
  */
 export function retryTask(
@@ -239,6 +243,8 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
   const { epoch, attempts, original, history, generation } = finished.status;
   const { links, unique } = finished.own;
   const workflow = workflowOf(finished);
+  const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
+  removeHalt(state.queues, finished.id);
   markRetried(context, finished);
   state.graph.onRetried(finished);
   for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
@@ -248,7 +254,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
   });
   addTask(context, spec, {
-    status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation },
+    status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation, groupSeq },
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
@@ -349,13 +355,15 @@ function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | nu
 /** A retried task must not wait, through an ordered group, for a task that waits for it. */
 function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome | null {
   const { tasks, graph, queues } = context.state;
-  if (graph.targets.size === 0) return null;
+  const halt = findOwnHalt(context.state, spec.id);
+  if (graph.targets.size === 0 && halt === undefined) return null;
   const lineage: TaskSpec[] = [];
   for (let next: TaskSpec | undefined = spec; next !== undefined; ) {
     lineage.push(next);
     const parent: TaskId | undefined = next.own.links?.parent;
     next = parent && (tasks.get(parent) ?? findRemains(context, parent) ?? undefined);
   }
+  if (halt !== undefined) return checkOldPlace(context.state, halt, lineage, cost);
   const awaited = lineage.find(({ id }) => graph.targets.has(id));
   if (awaited === undefined) return null;
   // Other members of an awaited workflow were checked when they were retried, and so was an
@@ -369,6 +377,30 @@ function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome 
   return rejected(
     spec.id,
     `it would wait for a group that runs in order, and unfinished tasks depend on ${awaited.id}: wait for them, or cancel them`,
+  );
+}
+
+/** The same for a task that returns to its place. `lineage` has the task, and then its workflows. */
+function checkOldPlace(
+  state: ClusterState,
+  halt: Halt,
+  lineage: TaskSpec[],
+  cost: Cost,
+): Outcome | null {
+  const group = state.queues.byName.get(halt.queue)?.groups.get(halt.group);
+  const previous = group && findOldPlace(group, halt.groupSeq);
+  const next = previous ? previous.next : group?.first;
+  const before = lineage.flatMap((task) => task.own.links?.dependsOn.map(dependencyId) ?? []);
+  // PERF: the task before it can wait for it only through a dependency or children.
+  if (previous && lineage.some(({ id, own }) => state.graph.targets.has(id) || own.links?.owner))
+    before.push(previous.id);
+  const awaited = findAwaited(state, before);
+  cost.units += getSearchCost(awaited);
+  if ([...lineage, next].every((task) => task == null || awaited?.ends.has(task.id) === false))
+    return null;
+  return rejected(
+    halt.taskId,
+    `at its place in group ${halt.group} it would wait for a task that waits for it: resume the queue after it, and then retry it`,
   );
 }
 
@@ -415,12 +447,14 @@ function checkRetry(
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
   const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
+  // The tasks behind a halt may have filled the queue, and only this retry lets them run.
+  const needsRoom = kind === 'job' && findOwnHalt(state, id) === undefined;
   const spaceError =
     checkTaskSpace(
       state,
       bytes,
       diskBytes(fresh ? withStatus(finished, { history: null }) : finished),
-    ) ?? (kind === 'job' ? checkQueueSpace(state.queues, queueOf(finished)) : null);
+    ) ?? (needsRoom ? checkQueueSpace(state.queues, queueOf(finished)) : null);
   return spaceError ?? checkLinks(context, finished, cost);
 }
 

@@ -49,6 +49,7 @@ import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 import { signal, wake } from './history/signals.js';
 import type { Reader } from '../queries/workflows.js';
+import { resumeAfter } from './halts.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -131,7 +132,10 @@ const COMMANDS: {
     permit: checkQueue,
   },
   resume: {
-    apply: (context, command) => resume(context, command.queue),
+    apply: (context, command) =>
+      command.after === undefined
+        ? resume(context, command.queue)
+        : resumeAfter(context, command.queue, command.after),
     subject: (command) => queue(command.queue),
     permit: checkQueue,
   },

@@ -66,6 +66,7 @@ import { isBeforeRollout, isJob, isPreflight } from '../../model/kind.js';
 import { listOpenChildren } from '../queries/history.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { holdGroup } from '../state/queues/groups.js';
+import { haltGroup } from './halts.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -640,6 +641,7 @@ export function finishTask(
     logs: state.attemptLogs.take(task.id),
     result,
   });
+  if (finalState === 'failed') haltGroup(state, task);
   removeEntry(context, task);
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);

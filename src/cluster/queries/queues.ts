@@ -8,7 +8,7 @@ import {
 } from '../../model/queue.js';
 import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { GroupEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
+import type { GroupEntry, HaltEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
 import { findHold, findQueueHold } from '../state/queues/holds.js';
 import { ALL_TASKS, isPaused } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
@@ -49,7 +49,19 @@ export function queueView(
     backlog: queue?.due.size ?? 0,
     oldestDueAgeMs: Math.max(0, Math.round(nowMs - (queue?.due.oldestAt ?? nowMs))),
     groups: queue?.groups.size ?? 0,
+    ...(queue !== undefined && queue.halts.size > 0 && { halted: describeHalts(queue) }),
   };
+}
+
+const MAX_LISTED_HALTS = 20;
+
+function describeHalts({ halts }: QueueEntry) {
+  const listed: { group: string; taskId: string; failed: number }[] = [];
+  for (const [group, { first, items }] of halts) {
+    listed.push({ group, taskId: (first as HaltEntry).halt.taskId, failed: items.length });
+    if (listed.length === MAX_LISTED_HALTS) break;
+  }
+  return { groups: halts.size, listed: listed.sort((a, b) => (a.group < b.group ? -1 : 1)) };
 }
 
 type ReasonCounts = Record<PendingReason, number>;

@@ -9,6 +9,7 @@ import {
   sumOutcomes,
 } from '../state/finished.js';
 import type { SlotGroup } from '../state/pack-header.js';
+import { isKeptByHalt } from '../state/queues/halts.js';
 import type { ClusterState } from '../state/state.js';
 
 /** Limits for one command, because selecting and applying block the event loop. */
@@ -32,7 +33,7 @@ export interface PurgeSlice {
  * for a time it must hold for all earlier ones. `accept` is called for each slot that is due.
  */
 export function selectPurge(
-  { finished }: ClusterState,
+  { finished, queues }: ClusterState,
   lookup: RecordLookup,
   from: number,
   isDue: (slot: SlotGroup) => boolean,
@@ -54,7 +55,7 @@ export function selectPurge(
     for (let seq = head.first; seq <= head.last; seq++) {
       const slot = new Slot(pack, seq - head.first);
       if (slot.state === 'empty') continue;
-      if (!isDue(slot) || !accept(slot)) {
+      if (!isDue(slot) || isKeptByHalt(queues, slot) || !accept(slot)) {
         isPrefix = false;
         continue;
       }

@@ -92,6 +92,7 @@ const {
   original: _original,
   inheritsSeq: _inheritsSeq,
   postponedSeq: _postponedSeq,
+  groupSeq: _groupSeq,
   begunPlace: _begunPlace,
   inProgress: _inProgress,
   closing: _closing,

@@ -25,7 +25,12 @@ import { enqueueUnlessBlocked, settleLinkedTasks, type KeyHistory } from './uniq
 import { groupLimitsBytes, nodeBytes } from './sizes.js';
 import type { NodeOwner } from '../../model/access.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
-import { type QueueRecord, type GroupRecord, QUEUE_SETTINGS } from '../../model/queue.js';
+import {
+  type QueueRecord,
+  type GroupRecord,
+  type Halt,
+  QUEUE_SETTINGS,
+} from '../../model/queue.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import type { Service, Instance } from '../../model/service.js';
 import { CodecError } from '../codec/bytes.js';
@@ -39,6 +44,7 @@ import {
 import type { Volume } from '../../model/volume.js';
 import type { OpenWait } from '../../model/stored-history.js';
 import type { DroppedHistory } from './history/histories.js';
+import { indexHalt } from './queues/halts.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -208,6 +214,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     load({ queues }, { queue, name, ...fields }) {
       Object.assign(getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name), fields);
     },
+  }),
+  collection<Halt>({
+    prefix: 'qh',
+    dirty: ({ queues }) => queues.dirtyHalts,
+    entries: ({ queues }) => Array.from(queues.halts, ([id, { halt }]) => [id, halt]),
+    load: ({ queues }, halt) => indexHalt(queues, getOrCreateQueue(queues, halt.queue), halt),
   }),
   collection<Schedule>({
     prefix: 's',

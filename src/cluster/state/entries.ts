@@ -15,7 +15,13 @@ import {
   type WorkflowRun,
 } from '../../model/model.js';
 import type { WaitTimes } from './queues/wait-times.js';
-import type { GroupRecord, QueueRecord, QueueSettings, RateBucket } from '../../model/queue.js';
+import type {
+  GroupRecord,
+  Halt,
+  QueueRecord,
+  QueueSettings,
+  RateBucket,
+} from '../../model/queue.js';
 
 /** Where a task waits. */
 interface Position {
@@ -165,6 +171,10 @@ export interface Queues {
   /** Records to write or, with null, to delete: queues by name, groups by record key. */
   readonly dirty: Map<string, QueueRecord | null>;
   readonly dirtyGroups: Map<string, GroupRecord | null>;
+  readonly dirtyHalts: Map<TaskId, Halt | null>;
+  readonly halts: Map<TaskId, HaltEntry>;
+  /** The tasks that no purge takes, each with the number of halts that need it. */
+  readonly keptByHalts: Map<TaskId, number>;
   readonly classes: StickyMap<string, SchedulingClass>;
   /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
   latest: SchedulingClass | null;
@@ -224,6 +234,8 @@ export interface QueueEntry extends LimitedEntry {
   readonly round: { turn: number; newTurn: number; busyGroups: number };
   /** Tasks without a group take their turns as one group. */
   readonly ungrouped: GroupTurn;
+  /** The halts of each group that has some, in the group's order. They outlast its GroupEntry. */
+  readonly halts: Map<string, Heap<HaltEntry>>;
   /** `scheduled`, `backoff` and `suspended` are part of `pending`. */
   readonly counts: Record<
     'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff' | 'suspended',
@@ -247,13 +259,21 @@ export interface GroupTurn {
 
 export interface GroupEntry extends LimitedEntry, GroupTurn {
   readonly queue: QueueEntry;
-  /** The list of its unfinished tasks, in order of queuedSeq. */
+  /** The list of its unfinished tasks, in order of `groupSeqOf`. */
   first: TaskEntry | null;
   last: TaskEntry | null;
+  /** The listed task that last returned to its old place. PERF: the next one belongs near it. */
+  returned: TaskEntry | null;
   readonly lanes: Map<SchedulingClass, Lane>;
   touched: boolean;
   /** The heap that holds it, if any. */
   timers: Heap<GroupEntry> | null;
+}
+
+export interface HaltEntry {
+  readonly halt: Halt;
+  readonly queue: QueueEntry;
+  heapIndex: number;
 }
 
 /** The priority and age of the next task, and the turn of its group or queue. */

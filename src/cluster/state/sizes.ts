@@ -22,7 +22,7 @@ import type { ScheduleSpec } from '../../model/schedule.js';
 import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { TaskId } from '../../model/ids.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
-import type { QueueSettings } from '../../model/queue.js';
+import type { Halt, QueueSettings } from '../../model/queue.js';
 import { historyBytes, type OpenWait } from '../../model/stored-history.js';
 
 /*
@@ -54,6 +54,7 @@ const SCHEDULING_CLASS_BYTES = 1024;
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
+const NEED_BYTES = 64;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
 export const FAILURE_RATE_BYTES = 512;
@@ -206,6 +207,12 @@ export function expandedPayloadBytes(spec: TaskSpec): number {
 }
 
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
+
+export const haltBytes = ({ taskId, group, needs }: Halt): number =>
+  needs.reduce(
+    (bytes, id) => bytes + NEED_BYTES + textBytes(id),
+    groupBytes(group) + textBytes(taskId),
+  );
 
 export const groupLimitsBytes = ({ groupLimits }: QueueSettings): number =>
   Object.keys(groupLimits).reduce((bytes, name) => bytes + groupBytes(name), 0);

@@ -49,6 +49,7 @@ import { isJob } from '../../model/kind.js';
 import { hostController } from './controllers/hosts.js';
 import { volumeController } from './controllers/volumes.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { isAtMostOnce } from '../../model/attempts.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
@@ -301,7 +302,8 @@ export class Leadership implements ControllerContext {
     for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
       if (task?.status.epoch !== epoch || task.status.state !== 'assigned') continue;
-      const item = { taskId, epoch, state: 'released', result: NEVER_SENT } as const;
+      const hints = isAtMostOnce(task) && { rejected: true };
+      const item = { taskId, epoch, state: 'released', result: NEVER_SENT, ...hints } as const;
       // The worker may have the attempt, with only its confirmation missing, so the lease is held.
       items.push(task.options.exclusive ? { ...item, lease: 'held' } : item);
     }

@@ -1,5 +1,5 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import { getStopCause } from '../../model/attempts.js';
+import { getStopCause, isAtMostOnce } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
 import type { Task } from '../../model/model.js';
@@ -188,7 +188,14 @@ export class Watch
 
   #take(): AssignmentUpdate | null {
     const update = this.#build();
-    if (update !== null) this.#sent.push(getAssignments(update).map(({ epoch }) => epoch));
+    if (update === null) return null;
+    const assignments = getAssignments(update);
+    this.#sent.push(assignments.map(({ epoch }) => epoch));
+    // A worker starts an attempt before it confirms it, so these count as received when they are sent.
+    for (const { taskId, epoch, maxAttempts } of assignments) {
+      const task = maxAttempts === 1 ? this.#source.state.tasks.get(taskId as TaskId) : undefined;
+      if (task !== undefined && isAtMostOnce(task)) this.#onConfirmed(this, [epoch]);
+    }
     return update;
   }
 

@@ -128,6 +128,11 @@ export const QUEUE_ROWS = {
     default: false,
     description: 'A task starts only after all earlier tasks of its group have finished',
   }),
+  haltOnFailure: option(boolean, {
+    default: false,
+    description:
+      'A failed task halts its ordered group, until it is retried or the group is resumed after it',
+  }),
   maxPending: option(integer(1, 1e9), {
     default: null,
     description: 'Submits are rejected with queueFull while this many tasks are pending',

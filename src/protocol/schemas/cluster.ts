@@ -18,6 +18,8 @@ export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
 /** Without `queue` it applies to all tasks. */
 export const PauseBodySchema = Closed({ queue: Type.Optional(Id) });
+/** With `after`, it only lets the group of `queue` continue that is halted at this failed task. */
+export const ResumeBodySchema = Closed({ queue: Type.Optional(Id), after: Type.Optional(Id) });
 /** An entry with `queue` null means that all tasks are paused. */
 const PausesSchema = Type.Array(
   Type.Object({ queue: Nullable(Type.String()), pausedAt: Type.Number() }),

@@ -20,6 +20,7 @@ const BottleneckSchema = Type.Object(
       'postponed',
       'concurrency',
       'rateLimit',
+      'halted',
       'ordered',
       'perGroup',
       'capacity',
@@ -28,7 +29,10 @@ const BottleneckSchema = Type.Object(
     ]),
     detail: Type.String({ description: 'For people, such as "rate limit: 2 a second"' }),
   },
-  { description: 'Its pause or postponement, or else what holds back most of its backlog' },
+  {
+    description:
+      'Its pause, postponement or halted groups, or else what holds back most of its backlog',
+  },
 );
 export type Bottleneck = Static<typeof BottleneckSchema>;
 
@@ -69,6 +73,21 @@ export const QueueViewSchema = Type.Object({
   groups: Type.Integer({
     description: 'Groups with unfinished tasks, a postponement or a partly used rate limit',
   }),
+  halted: Type.Optional(
+    Type.Object(
+      {
+        groups: Type.Integer(),
+        listed: Type.Array(
+          Type.Object({ group: Type.String(), taskId: Type.String(), failed: Type.Integer() }),
+          {
+            description:
+              'Up to 20 of them, each with the first of its failed tasks, and their number',
+          },
+        ),
+      },
+      { description: 'The groups that are halted at a failed task. Missing if there are none' },
+    ),
+  ),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
   /** Only the leader counts it. */
   recent: Type.Optional(QueueActivitySchema),

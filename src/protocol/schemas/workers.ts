@@ -196,7 +196,7 @@ export const ReportItemSchema = Type.Union([
   }),
   Type.Object({
     ...HeldAttemptSchema.properties,
-    /** released: the worker gave up the attempt, as in a shutdown. It does not count. */
+    /** released: the worker gave up the attempt. With `maxAttempts` 1 it is lost, unless `rejected`. */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
     /** With `failed` or `released`: none of its code ran, and another node may accept it. */

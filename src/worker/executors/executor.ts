@@ -25,7 +25,7 @@ export type StopReason = 'cancelled' | 'superseded' | 'timeout' | 'deadline' | '
 
 /** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome extends RetryHints {
-  /** released: the worker gave the attempt up, and the task runs again without using one. */
+  /** released: the worker gave the attempt up, which is free unless it was the task's only one. */
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
   /** What is stored with the task. */
   readonly result: AttemptResult;
@@ -225,7 +225,7 @@ export function stoppedState(reason: StopReason): ExecutionOutcome['state'] {
     case 'timeout':
     case 'deadline':
       return 'timedOut';
-    // The worker stops, and the task is not to blame: it runs elsewhere, without losing an attempt.
+    // The worker stops, and the task is not to blame.
     case 'shutdown':
       return 'released';
   }
@@ -257,5 +257,9 @@ export const stoppedOutcome = (
     error: formatStopReason(reason, timeoutMs) + suffix,
   });
 
+/** Marks the release of an attempt whose code never ran, so that even its task's only one is free. */
+export const asUnstarted = (outcome: ExecutionOutcome): ExecutionOutcome =>
+  outcome.state === 'released' ? { ...outcome, rejected: true } : outcome;
+
 export const stoppedBeforeStart = (reason: StopReason, timeoutMs: number): ExecutionOutcome =>
-  stoppedOutcome(reason, timeoutMs, {}, ' before it was started');
+  asUnstarted(stoppedOutcome(reason, timeoutMs, {}, ' before it was started'));

@@ -7,6 +7,7 @@ import type { Logger } from '../../shared/logger.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
 import {
+  asUnstarted,
   type AdoptedAttempt,
   type ExecutionOutcome,
   createOutcome,
@@ -159,13 +160,14 @@ export class Attempts {
   start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
     if (this.#byEpoch.has(assignment.epoch)) return;
     if (this.#closed) {
-      this.#report(assignment, stoppedOutcome('shutdown', 0));
+      const outcome = stoppedOutcome('shutdown', 0);
+      this.#report(assignment, adopted === null ? asUnstarted(outcome) : outcome);
       return;
     }
     const { rateLimits } = assignment;
     if (rateLimits && adopted === null && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
       const error = 'it reached its worker late, and would have exceeded the rate limit';
-      this.#report(assignment, createOutcome('released', { error }));
+      this.#report(assignment, asUnstarted(createOutcome('released', { error })));
       return;
     }
     const attempt: Attempt = {
@@ -219,13 +221,11 @@ export class Attempts {
     this.#remove(attempt);
     const before = this.#byTask.get(assignment.taskId);
     if (before?.next === attempt) before.next = null;
+    const outcome = attempt.isLeaseLost
+      ? asUnstarted(createOutcome(stoppedState(reason), { error: LEASE_EXPIRED }))
+      : stoppedBeforeStart(reason, assignment.timeout);
     if (reason !== 'superseded')
-      this.#report(
-        assignment,
-        attempt.isLeaseLost
-          ? createOutcome(stoppedState(reason), { error: LEASE_EXPIRED })
-          : stoppedBeforeStart(reason, assignment.timeout),
-      );
+      this.#report(assignment, attempt.isAdopted ? { ...outcome, rejected: false } : outcome);
     if (before === attempt) this.#leaveDeviceQueue(attempt);
     this.#wakeIfIdle();
   }
@@ -241,7 +241,8 @@ export class Attempts {
     const { state, result, bytes } = createOutcome(stoppedState(toStopReason(reason)), {
       error: `${reason === 'cancelled' ? reason : 'stopped'} before it was started`,
     });
-    this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result) }, bytes);
+    const hints = state === 'released' && { rejected: true };
+    this.#outbox.end({ taskId, epoch, state, result: toReportedResult(result), ...hints }, bytes);
   }
 
   /**
@@ -405,9 +406,11 @@ export class Attempts {
       this.#byTask.delete(assignment.taskId);
       this.#report(
         assignment,
-        createOutcome('released', {
-          error: 'the devices that it needs are still used by an attempt that could not be ended',
-        }),
+        asUnstarted(
+          createOutcome('released', {
+            error: 'the devices that it needs are still used by an attempt that could not be ended',
+          }),
+        ),
       );
       if (attempt.next !== null) this.#begin(attempt.next);
     }

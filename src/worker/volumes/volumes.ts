@@ -19,6 +19,7 @@ import {
   type ExecutorHooks,
   type RunningAttempt,
   stoppedBeforeStart,
+  stoppedOutcome,
 } from '../executors/executor.js';
 import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
@@ -223,7 +224,8 @@ export class Volumes {
           openTo(path, user);
           if (!readOnly) await setOwnerOnce(path, async () => user);
         }
-      if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
+      if (signal.aborted)
+        return (isRunning ? stoppedOutcome : stoppedBeforeStart)(signal.reason, assignment.timeout);
       if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
       closers = written.map((each) =>
         this.generations.open(this.#findOwn(each) ?? each, assignment.epoch),

@@ -940,6 +940,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'volumeConflict'
       | 'tooManyQueues'
       | 'tooManyGroupLimits'
+      | 'haltNeedsOrder'
       | 'taskNotFinished'
       | 'taskNotPending'
       | 'outOfScope'

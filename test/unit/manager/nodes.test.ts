@@ -377,11 +377,11 @@ t.test(
 );
 
 for (const [losses, endsManager] of [
-  [5, true],
+  [11, true],
   [2, false],
 ] as const)
   t.test(
-    `a task is poisonous at loss ${losses} if the only manager ${endsManager ? 'ends with' : 'outlives'} its worker`,
+    `a task is ${endsManager ? 'only lost' : 'poisonous'} at loss ${losses} if the only manager ${endsManager ? 'ends with' : 'outlives'} its worker`,
     async (t) => {
       const cluster = await VirtualCluster.open();
       const { leader } = cluster;
@@ -401,6 +401,10 @@ for (const [losses, endsManager] of [
         await cluster.wait(cluster.register(leader, 'n1', { incarnation: `key.${loss}` }));
       }
       const task = await cluster.wait(cluster.call(leader, 'getTask', { params: { id: 't' } }));
-      t.match(task, { state: 'failed', attempt: losses, result: { error: /^poisonous: / } });
+      t.match(task, {
+        state: 'failed',
+        attempt: losses,
+        result: { error: endsManager ? 'the worker was restarted' : /^poisonous: / },
+      });
     },
   );

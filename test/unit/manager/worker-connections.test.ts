@@ -184,3 +184,21 @@ t.test(
     sim.checkAll();
   },
 );
+
+t.test('a task with one attempt runs again only if it was never sent', async (t) => {
+  for (const isSent of [false, true]) {
+    const sim = await VirtualCluster.open();
+    const { leader } = sim;
+    const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
+    const watch = open(leader, 'n1', session);
+    await watch.next();
+    await sim.wait(sim.submit(leader, { id: 'a', maxAttempts: 1 }));
+    await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned');
+    if (isSent) await watch.next();
+    await sim.elapse(15_000);
+    t.match(await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } })), {
+      state: isSent ? 'failed' : 'pending',
+      attempts: [{ outcome: isSent ? 'lost' : 'released' }],
+    });
+  }
+});

@@ -268,3 +268,55 @@ t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t
   await cluster.advance(60_000);
   t.equal(log.length, 20);
 });
+
+t.test('a halted group shows its reason, and continues after a retry or a resume', async (t) => {
+  const broken = new Set(['b', 'c']);
+  const { cluster, client, log, note } = await start(t, {
+    post(id: string) {
+      note(id);
+      if (broken.delete(id)) throw new Error('no');
+    },
+  });
+  await t.rejects(client.queues.upsert('post', { haltOnFailure: true }), {
+    code: 'invalidRequest',
+  });
+  await client.queues.upsert('post', {
+    ordered: true,
+    haltOnFailure: true,
+    retention: { failed: 0 },
+  });
+  for (const id of 'abcd') await client.submit('post', id, { id, group: 'g', maxAttempts: 1 });
+  await cluster.advance('2m');
+  await client.purgeTasks(0);
+  t.match(await client.queues.get('post'), {
+    halted: { groups: 1, listed: [{ group: 'g', taskId: 'b', failed: 1 }] },
+    bottleneck: { code: 'halted' },
+  });
+  t.match(await client.explain('d'), { summary: /is halted, because task b has failed/ });
+  t.ok((await client.cluster.getOverview()).alerts.some(({ code }) => code === 'groupHalted'));
+  await client.retryTasks({ state: 'failed' });
+  await cluster.advance('1s');
+  await client.queues.resume('post', { after: 'c' });
+  await cluster.advance('1s');
+  t.same(log, ['a@0', 'b@0', 'b@120', 'c@120', 'd@121']);
+});
+
+t.test('a shutdown fails a running task with one attempt, and releases others', async (t) => {
+  const { cluster, client, worker } = await start(t, {
+    hold: (_: unknown, { signal }): Promise<unknown> =>
+      Promise.race([
+        cluster.sleep('1h'),
+        new Promise((_, reject) => signal.addEventListener('abort', reject)),
+      ]),
+  });
+  for (const maxAttempts of [1, 2])
+    await client.submit('hold', null, { id: `t${maxAttempts}`, maxAttempts });
+  await cluster.advance('1s');
+  await worker.close();
+  t.match(await client.getTask('t1'), {
+    state: 'failed',
+    attempts: [{ outcome: 'lost' }],
+    result: { error: 'worker shutting down' },
+  });
+  t.match(await client.getTask('t2'), { state: 'pending', attempt: 0 });
+});

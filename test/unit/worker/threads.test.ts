@@ -137,7 +137,11 @@ t.test('attempts wait when all threads are busy', async (t) => {
   fourth.stop('timeout', 0);
   t.match(
     await fourth.done,
-    { state: 'released', result: { error: /no thread was free within its timeout of 50 ms/ } },
+    {
+      state: 'released',
+      rejected: true,
+      result: { error: /no thread was free within its timeout of 50 ms/ },
+    },
     'the attempt does not count',
   );
   first.stop('timeout', 60_000);

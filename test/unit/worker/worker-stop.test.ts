@@ -30,7 +30,9 @@ t.test(
     ]);
     cluster.assign('n1', 'c', handler('now'));
     await settle();
-    t.match(cluster.ends('c'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
+    t.match(cluster.ends('c'), [
+      { state: 'released', rejected: true, result: { error: 'worker shutting down' } },
+    ]);
     t.notOk(stopped);
     await clock.advance(1600);
     await stopping;

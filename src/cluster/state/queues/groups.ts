@@ -1,5 +1,10 @@
-import { placeOf, type Task } from '../../../model/model.js';
-import { getGroupLimits, type GroupRecord, type RateBucket } from '../../../model/queue.js';
+import { groupSeqOf, placeOf, type Task } from '../../../model/model.js';
+import {
+  getGroupLimits,
+  type GroupRecord,
+  type Halt,
+  type RateBucket,
+} from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type {
   GroupEntry,
@@ -75,6 +80,7 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
       isBusy: false,
       first: null,
       last: null,
+      returned: null,
       lanes: new Map(),
       touched: false,
       timers: null,
@@ -119,15 +125,35 @@ function markGroup({ dirtyGroups }: Queues, group: GroupEntry): void {
   dirtyGroups.set(toGroupId(group.queue.name, group.name), toGroupRecord(group));
 }
 
+/** The last task of a group that is before `groupSeq`, or null. The search begins at `from`. */
+function findPrevious(from: TaskEntry | null, groupSeq: number): TaskEntry | null {
+  let task = from;
+  while (task?.next != null && groupSeqOf(task.next) < groupSeq) task = task.next;
+  while (task !== null && groupSeqOf(task) > groupSeq) task = task.previous;
+  return task;
+}
+
+/** The task behind which a retried one returns, or null if it becomes the first. */
+export const findOldPlace = ({ returned, first }: GroupEntry, groupSeq: number): TaskEntry | null =>
+  findPrevious(returned ?? first, groupSeq);
+
+/** The first halt of the group, if it is before this task; else null. */
+export function findHalt({ queue, name }: GroupEntry, task: TaskEntry | null): Halt | null {
+  const halt = queue.halts.get(name)?.first?.halt;
+  return halt !== undefined && task !== null && halt.groupSeq < groupSeqOf(task) ? halt : null;
+}
+
 /** Adds an unfinished task to its group. */
 export function joinGroup(queues: Queues, task: TaskEntry): void {
   const { schedulingClass } = task;
   const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.own.group);
   // The text stays the same, but all tasks of the group now share one copy of it.
   (task.own as { group: string }).group = group.name;
-  // Insert in order of queuedSeq, because a restart loads a large task after up to 15 later ones.
-  let previous = group.last;
-  while (previous !== null && previous.queuedSeq > task.queuedSeq) previous = previous.previous;
+  // Even a task that was not retried may not be last: a restart loads a large one after up to 15 later ones.
+  const { groupSeq } = task.status;
+  const previous =
+    groupSeq === 0 ? findPrevious(group.last, task.queuedSeq) : findOldPlace(group, groupSeq);
+  if (groupSeq !== 0) group.returned = task;
   link(group, task, previous === null ? group.first : previous.next);
   link(group, previous, task);
   let lane = group.lanes.get(schedulingClass);
@@ -152,6 +178,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): void {
 
 export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
   const { group } = lane;
+  if (group.returned === task) group.returned = task.previous;
   link(group, task.previous, task.next);
   task.previous = null;
   task.next = null;
@@ -174,6 +201,7 @@ export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   const { queue, name, active, bucket } = group;
   const { ordered, perGroup } = queue.settings;
   const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
+  if (findHalt(group, group.first) !== null) return 'halted';
   if (group.heldUntil > nowMs) return 'groupPostponed';
   if (ordered && active > 0) return 'ordered';
   if (concurrency !== null && active >= concurrency)

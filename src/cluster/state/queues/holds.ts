@@ -3,7 +3,7 @@ import type { Task } from '../../../model/model.js';
 import type { PendingReason } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Lane, QueueEntry, TaskEntry } from '../entries.js';
-import { findGroupLimit, groupOpensAt } from './groups.js';
+import { findGroupLimit, findHalt, groupOpensAt } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from '../queue.js';
 import { rateOpensAt } from '../../../model/rate.js';
@@ -42,6 +42,8 @@ export function findHold(state: ClusterState, task: TaskEntry, nowMs: ClusterTim
   const queueHold = findQueueHold(state, queue, nowMs);
   if (queueHold !== null || task.own.group === '') return queueHold;
   const group = (task.lane as Lane).group;
+  const halt = findHalt(group, task);
+  if (halt !== null) return hold('limit', 'halted', null, halt.taskId);
   const oldest = (group.first as Task).id;
   if (queue.settings.ordered && oldest !== task.id) return hold('limit', 'ordered', null, oldest);
   const limit = findGroupLimit(group, nowMs);

@@ -60,6 +60,7 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       due: new WaitTimes(),
       classes: new Set(),
       groups: new Map(),
+      halts: new Map(),
       wakeAt: 0,
       heapIndex: -1,
     };
@@ -240,7 +241,7 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
   queues.observer?.queueOpened(queue.name);
   if (
     queue.settings === QUEUE_SETTINGS &&
-    queue.classes.size + queue.groups.size + queue.active === 0
+    queue.classes.size + queue.groups.size + queue.halts.size + queue.active === 0
   ) {
     getTable(queues, queue.kind).delete(queue.name);
     queues.bytes -= QUEUE_BYTES;

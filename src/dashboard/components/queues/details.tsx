@@ -13,6 +13,7 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   postponed: 'Resuming the queue ends this early.',
   concurrency: 'More workers would not help; a higher concurrency would.',
   rateLimit: 'More workers would not help; a higher rate would.',
+  halted: 'Retry that task, or continue without it: quorate queues resume QUEUE --after TASK.',
   ordered: 'A slow or delayed task holds up the later ones of its group.',
   perGroup: 'More workers would not help; a higher limit for each group would.',
   capacity: 'More workers would help, or a higher weight than that of other queues.',

@@ -6,6 +6,8 @@ import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { inScope, type Scope } from '../../../model/scope.js';
+import { taskId } from '../../../model/ids.js';
+import { fieldError } from '../../../protocol/errors.js';
 
 export const listPauses = (
   { paused, clockSegments }: ClusterState,
@@ -22,10 +24,15 @@ export function pauseHandlers({ replica }: HandlersOptions) {
   const change =
     (type: 'pause' | 'resume') =>
     async (
-      { body: { queue } }: { readonly body: { readonly queue?: string } },
+      {
+        body: { queue, after },
+      }: { readonly body: { readonly queue?: string; readonly after?: string } },
       { caller }: CallContext,
     ): Promise<PausesResponse> => {
-      await proposeOrThrow(replica, { type, queue: queue ?? null }, caller);
+      if (after !== undefined && queue === undefined)
+        throw fieldError(['queue'], 'is required with after');
+      const skipped = after !== undefined && { after: taskId(after) };
+      await proposeOrThrow(replica, { type, queue: queue ?? null, ...skipped }, caller);
       return { paused: listPauses(replica.state, caller?.queues) };
     };
   return implement({ pause: change('pause'), resume: change('resume') });

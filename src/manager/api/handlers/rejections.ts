@@ -119,6 +119,10 @@ const REJECTIONS: {
     code: 'invalidRequest',
     message: `groupLimits: queue ${queue} would have more than ${MAX_GROUP_LIMITS} entries. Nothing was changed: remove some with null, or use several queues`,
   }),
+  haltNeedsOrder: ({ queue }) => ({
+    code: 'invalidRequest',
+    message: `haltOnFailure: only ordered groups can halt, and queue ${queue} would not be ordered. Nothing was changed: set both ordered and haltOnFailure, or neither`,
+  }),
   orderConflict: ({ code, queue, waiting }) => ({
     code,
     message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,

@@ -10,10 +10,10 @@ import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js'
 /** A rate limit that reopened within this time still counts as the bottleneck. */
 const RATE_OPEN_MS = 1000;
 
-/** What holds back most of a queue's backlog, or its pause; null if nothing does. */
+/** What holds back most of a queue's backlog, or its pause or halts; null if nothing does. */
 export function findBottleneck(
   state: ClusterState,
-  { name, settings, backlog, pendingReasons }: QueueView,
+  { name, settings, backlog, pendingReasons, halted }: QueueView,
   nowMs: ClusterTime,
   pausedBy: string | null,
 ): Bottleneck | null {
@@ -28,6 +28,7 @@ export function findBottleneck(
     const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
     return { code: 'postponed', detail };
   }
+  if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
   const { concurrency, rateLimit, ordered, perGroup } = settings;
   if (hold === 'concurrency')
@@ -47,6 +48,11 @@ export function findBottleneck(
   const limits = formatLimits(perGroup);
   const detail = limits && `limit for each group: ${limits}`;
   return { code: 'perGroup', detail: detail || 'single groups are postponed, or at their limits' };
+}
+
+export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['halted']>): string {
+  const others = groups === 1 ? '' : ` (${groups.toLocaleString('en')} halted groups in all)`;
+  return `group ${JSON.stringify(first?.group)} is halted at the failed task ${first?.taskId}${others}`;
 }
 
 const PERIODS: { readonly [ms: number]: string } = {

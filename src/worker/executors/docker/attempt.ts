@@ -10,6 +10,7 @@ import { getWritableMounts, type WriteAccess } from '../../resources/directories
 import { jitter, systemRandom } from '../../../shared/random.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
+  asUnstarted,
   type ExecutionOutcome,
   createOutcome,
   type ExecutorHooks,
@@ -133,6 +134,8 @@ export class ContainerAttempt implements RunningAttempt {
   #pulled = false;
   #logConfig: object = LOG_CONFIG;
   #isGuarded = false;
+  /** The container was adopted, or the engine has been asked to start it. */
+  #mayHaveRun: boolean;
   #hasStarted = false;
   #exited = false;
   #finished = false;
@@ -156,6 +159,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#assignment = assignment;
     this.#run = pinImage(run, (assignment.instance ?? assignment).imageDigest);
     this.#id = existingId;
+    this.#mayHaveRun = existingId !== null;
     this.#hooks = hooks;
     this.#context = context;
     this.#volumeFiles = assignment.preflight
@@ -247,7 +251,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#finished = true;
     this.#timer?.cancel();
     this.#output.close();
-    this.#resolve(outcome);
+    this.#resolve(this.#mayHaveRun ? outcome : asUnstarted(outcome));
   }
 
   /** Never rejects. */
@@ -292,6 +296,7 @@ export class ContainerAttempt implements RunningAttempt {
       const error = await this.#guard(id);
       if (error !== null) return exclusiveUnsupported(error);
       if (this.#stopReason !== null) return this.#stoppedOutcome();
+      this.#mayHaveRun = true;
       await this.#withNetwork(() => docker.start(id));
     }
     if (state !== 'exited' && !this.#hasStarted) {

@@ -8,6 +8,7 @@ import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
+  asUnstarted,
   type ExecutionOutcome,
   createOutcome,
   type Executor,
@@ -463,8 +464,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     };
     const ranToEnd =
       this.#stopReason === 'shutdown' && code !== null && !this.#interrupted && !this.#killed;
-    if (this.#stopReason !== null && !ranToEnd)
-      return stoppedOutcome(this.#stopReason, assignment.timeout, fields);
+    if (this.#stopReason !== null && !ranToEnd) {
+      const outcome = stoppedOutcome(this.#stopReason, assignment.timeout, fields);
+      return this.#launcher === null ? asUnstarted(outcome) : outcome;
+    }
     if (this.#startError !== null)
       return { ...createOutcome('failed', this.#startError), rejected: true };
     const cause =

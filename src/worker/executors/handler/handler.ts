@@ -13,6 +13,7 @@ import {
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import {
+  asUnstarted,
   type ExecutionOutcome,
   codedFailure,
   createOutcome,
@@ -191,6 +192,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #maxBlockMs: number;
   readonly #startedAt: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
+  #hasRun = false;
   #finished = false;
   /** The function itself has returned or thrown. */
   #settled = false;
@@ -239,6 +241,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #run(input: unknown): void {
+    this.#hasRun = true;
     // Even the check whether the result is a promise can run code of the handler, and throw: a
     // getter, a proxy or its own `then`.
     try {
@@ -513,7 +516,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #stoppedOutcome(): ExecutionOutcome {
-    return stoppedOutcome(this.#stopReason as StopReason, this.#assignment.timeout);
+    const outcome = stoppedOutcome(this.#stopReason as StopReason, this.#assignment.timeout);
+    return this.#hasRun ? outcome : asUnstarted(outcome);
   }
 
   #stoppedError(reason: StopReason): StoppedError {

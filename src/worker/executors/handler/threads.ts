@@ -6,6 +6,7 @@ import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { startThread } from '../../shared/assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import {
+  asUnstarted,
   type ExecutionOutcome,
   createOutcome,
   type Executor,
@@ -275,13 +276,12 @@ class ThreadAttempt implements RunningAttempt {
     if (thread === null) {
       this.#dequeue();
       // The attempt has not run, so the task must not lose an attempt.
-      if (reason === 'timeout')
-        this.end(
-          createOutcome('released', {
-            error: `no thread was free within its timeout of ${timeout} ms`,
-          }),
-        );
-      else this.end(stoppedOutcome(reason, timeout, {}, ' before a thread was free'));
+      const error = `no thread was free within its timeout of ${timeout} ms`;
+      const outcome =
+        reason === 'timeout'
+          ? createOutcome('released', { error })
+          : stoppedOutcome(reason, timeout, {}, ' before a thread was free');
+      this.end(asUnstarted(outcome));
       return;
     }
     if (this.#stopReason === null) {

@@ -3,6 +3,7 @@ import { formatDuration } from '../../../../model/durations.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueView } from '../../../../protocol/schemas/queues.js';
 import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
+import { formatHalts } from '../../../leadership/queues/bottleneck.js';
 
 const MAX_NAMED_QUEUES = 3;
 
@@ -11,7 +12,7 @@ const warn = (code: AlertCode, text: string, queue: string | null = null): Alert
 const count = (value: number, one: string, many: string): string =>
   `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
 
-/** The queues that are late, full or paused. A few of each are named, and the rest counted. */
+/** The queues that are late, halted, full or paused. A few of each are named, and the rest counted. */
 export function computeQueueAlerts(
   { listed, late }: QueueSummary,
   pauses: Overview['cluster']['paused'],
@@ -30,6 +31,15 @@ export function computeQueueAlerts(
       warn('queueFull', `Queue ${name} is full with ${tasks}, and rejects submits.`, name),
     );
   }
+  for (const { name, halted } of listed)
+    if (halted !== undefined)
+      alerts.push(
+        warn(
+          'groupHalted',
+          `In queue ${name}, ${formatHalts(halted)}. Retry the task, or resume the queue after it.`,
+          name,
+        ),
+      );
   const paused = pauses.flatMap(({ queue }) => queue ?? []);
   if (paused.length < pauses.length)
     alerts.unshift(

@@ -60,7 +60,7 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number) {
   return { first, total, late };
 }
 
-const Tier = { late: 6, full: 5, failing: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
+const Tier = { late: 7, halted: 6, full: 5, failing: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
 /** A tier, and a weight within it. Higher ones come first. */
 type Rank = readonly [number, number];
 
@@ -83,6 +83,7 @@ function rankQueue(
   const waitMs =
     queue === undefined || isPaused(state.paused, name) ? 0 : longestWait(queue, nowMs);
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
+  if (queue !== undefined && queue.halts.size > 0) return [Tier.halted, queue.halts.size];
   const pending = queue?.counts.pending ?? 0;
   if (queue !== undefined && isFull(queue)) return [Tier.full, pending];
   if (isFailing(recent)) return [Tier.failing, recent.failed];

@@ -1,0 +1,51 @@
+import type { Outcome } from '../../model/command.js';
+import type { TaskId } from '../../model/ids.js';
+import { groupSeqOf, type Task } from '../../model/model.js';
+import { type Halt, queueOf } from '../../model/queue.js';
+import { dependencyId } from '../../model/workflow.js';
+import { findTask } from '../queries/views.js';
+import { indexHalt, removeHalt } from '../state/queues/halts.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+
+/** Halts the group of a task that has just failed, if its queue asks for that. */
+export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): void {
+  const queue = task.schedulingClass.queueEntry;
+  const { group } = task.own;
+  if (!queue.settings.haltOnFailure || group === '' || task.options.allowFailure) return;
+  const needs: TaskId[] = [];
+  for (let each: Task | undefined = task; each?.own.links != null; ) {
+    const parent: TaskId | undefined = each.own.links.parent;
+    // A workflow keeps what its members need of each other.
+    for (const id of each.own.links.dependsOn.map(dependencyId))
+      if (parent === undefined || !id.startsWith(`${parent}:`)) needs.push(id);
+    if (parent !== undefined) needs.push(parent);
+    each = parent && tasks.get(parent);
+  }
+  const halt = { taskId: task.id, queue: queue.name, group, groupSeq: groupSeqOf(task), needs };
+  // A salvaged state can have a halt whose task is unfinished.
+  removeHalt(queues, task.id);
+  indexHalt(queues, queue, halt);
+  queues.dirtyHalts.set(task.id, halt);
+}
+
+/** The halt at a failed task, which has the place that a retry gives it. */
+export const findOwnHalt = ({ queues }: ClusterState, id: TaskId): Halt | undefined =>
+  queues.halts.get(id)?.halt;
+
+/**
+ * Lets a group continue without this failed task, and without those that failed before it in the
+ * group. A repeat changes nothing, so it cannot skip a later failure.
+ */
+export function resumeAfter(context: ApplyContext, queue: string | null, id: TaskId): Outcome {
+  const { state, index, lookup } = context;
+  const entry = state.queues.halts.get(id);
+  const task = findTask(state, id, lookup);
+  if ((entry?.halt.queue ?? (task === null ? undefined : queueOf(task))) !== queue)
+    return { code: 'taskNotFound', taskId: id };
+  if (entry === undefined && state.tasks.has(id))
+    return { code: 'taskNotFinished', taskId: id, state: (task as Task).status.state };
+  const heap = entry?.queue.halts.get(entry.halt.group);
+  while (heap?.first !== undefined && state.queues.halts.has(id))
+    removeHalt(state.queues, heap.first.halt.taskId);
+  return { code: 'ok', revision: index };
+}

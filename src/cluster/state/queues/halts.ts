@@ -1,0 +1,50 @@
+import type { TaskId } from '../../../model/ids.js';
+import type { Halt } from '../../../model/queue.js';
+import type { HaltEntry, QueueEntry, Queues } from '../entries.js';
+import type { Slot } from '../finished.js';
+import { Heap, setHeapIndex } from '../heap.js';
+import { haltBytes } from '../sizes.js';
+import { touchGroup } from './groups.js';
+
+/* The failed tasks that keep their places in ordered groups (docs/decisions/scheduling.md). */
+
+const earlierFirst = (a: HaltEntry, b: HaltEntry): boolean => a.halt.groupSeq < b.halt.groupSeq;
+
+/** Adds a new or restored halt. It marks no record as changed. */
+export function indexHalt(queues: Queues, queue: QueueEntry, halt: Halt): void {
+  const entry = { halt, queue, heapIndex: -1 };
+  const heap = queue.halts.get(halt.group) ?? new Heap(earlierFirst, setHeapIndex);
+  heap.push(entry);
+  queue.halts.set(halt.group, heap);
+  queues.halts.set(halt.taskId, entry);
+  countHalt(queues, entry, 1);
+}
+
+/** Ends the halt at this task, if there is one. */
+export function removeHalt(queues: Queues, id: TaskId): void {
+  const entry = queues.halts.get(id);
+  if (entry === undefined) return;
+  const { queue, halt } = entry;
+  const heap = queue.halts.get(halt.group) as Heap<HaltEntry>;
+  heap.remove(entry.heapIndex);
+  if (heap.first === undefined) queue.halts.delete(halt.group);
+  queues.halts.delete(id);
+  queues.dirtyHalts.set(id, null);
+  countHalt(queues, entry, -1);
+}
+
+function countHalt(queues: Queues, { halt, queue }: HaltEntry, sign: 1 | -1): void {
+  queues.bytes += sign * haltBytes(halt);
+  for (const id of [halt.taskId, ...halt.needs]) {
+    const count = (queues.keptByHalts.get(id) ?? 0) + sign;
+    if (count === 0) queues.keptByHalts.delete(id);
+    else queues.keptByHalts.set(id, count);
+  }
+  const group = queue.groups.get(halt.group);
+  if (group !== undefined) touchGroup(queues, group);
+  queues.touched.add(queue);
+}
+
+/** Whether the slot has a task at which a group is halted, or one that its retry needs. */
+export const isKeptByHalt = ({ keptByHalts }: Queues, slot: Slot): boolean =>
+  keptByHalts.size > 0 && slot.state !== 'retried' && keptByHalts.has(slot.id);

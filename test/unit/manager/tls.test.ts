@@ -357,7 +357,7 @@ t.test('the CA is rotated without interruption, and the old one is dropped', asy
   );
   const kept = certified({ name: 'n3' });
   t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
-  t.equal(await sendRequest(leader, 'pruneCa', EMPTY_INPUT), 'caInUse');
+  t.match(await sendRequest(leader, 'pruneCa', EMPTY_INPUT), /^caInUse: .*nodes .*: n1, n2, n3/);
   t.equal(await sendRequest(leader, 'pruneCa', { ...EMPTY_INPUT, query: { force: 'true' } }), 'in');
   t.same(
     access.cas.map(({ certificate }) => certificate),

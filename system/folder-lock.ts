@@ -11,7 +11,7 @@ import {
 } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { connectToSocket, openShortPath } from './local-socket.js';
+import { connectToSocket, openShortPath, removeSocket } from './local-socket.js';
 import { listenOnPipe } from './named-pipe.js';
 import { createRandomName, hasCode, isWindows } from './platform.js';
 import { createOwnDirectory } from './root-directory.js';
@@ -50,12 +50,12 @@ export async function lockFolder(
   const server = createServer((socket) => accept(socket.on('error', () => {}))).unref();
   const release = async (): Promise<void> => {
     server.close();
-    rmSync(join(path, name), { force: true });
+    removeSocket(join(path, name));
   };
   try {
     for (const entry of readdirSync(lock)) {
       if (await isListening(join(lock, entry))) return null;
-      rmSync(join(lock, entry), { force: true });
+      removeSocket(join(lock, entry));
     }
     mkdirSync(own, { mode: 0o700 });
     // Without `exclusive`, the primary process of node:cluster would own the socket.

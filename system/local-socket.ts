@@ -4,7 +4,7 @@ import * as fs from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { basename, dirname, resolve } from 'node:path';
 import { connectToPipe, listenOnPipe } from './named-pipe.js';
-import { createRandomName, isWindows } from './platform.js';
+import { createRandomName, hasCode, isWindows } from './platform.js';
 
 const BACKLOG = 1024;
 
@@ -54,9 +54,21 @@ export async function listenOnSocket(
   };
 }
 
+/**
+ * Removes a socket, if it exists. `rmSync` would stat it first. While the last stat was of a socket,
+ * Node.js 20 resolves modules without following links, so a linked package misses its dependencies.
+ */
+export function removeSocket(path: string): void {
+  try {
+    fs.unlinkSync(path);
+  } catch (error) {
+    if (!hasCode(error, 'ENOENT')) throw error;
+  }
+}
+
 /** Removes the socket of a process that was killed, and returns the options to listen there. */
 function prepareSocket(path: string): ListenOptions {
-  fs.rmSync(path, { force: true });
+  removeSocket(path);
   return { path, backlog: BACKLOG, exclusive: true };
 }
 

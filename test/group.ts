@@ -1,9 +1,13 @@
 /** Runs several test files in one process. The files in dist/groups call this (groups.ts). */
-import { writeSync } from 'node:fs';
+import { realpathSync, writeSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t from './exact-tap.js';
 import { FILE_ENDED, formatFile, type Outcome } from './reporter.js';
+
+// Tests compare paths, and on macOS the temporary directory lies behind a link.
+if (realpathSync(tmpdir()) !== tmpdir()) process.env['TMPDIR'] = realpathSync(tmpdir());
 
 export interface GroupFile {
   /** Relative to the group's own file. */

@@ -268,6 +268,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'windows',
     what: 'the SDK, agents, `quorate dev` and commands run on Node.js for Windows, under Wine',
+    // Node.js 24 does not start under Debian 12's Wine.
     args: ['dist/test/windows/main.js', '22', '20'],
   },
   {

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import fs from 'node:fs';
+import { get } from 'node:http';
 import { syncBuiltinESMExports } from 'node:module';
 import { connect } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -114,7 +115,9 @@ await test('startAgent keeps tasks and logs through a restart, and commands reac
   await expectCommand(t, 'agent --data-dir jobs', /storageLocked/, 1);
 
   const [url] = await start(t, MAIN, 'dashboard', '--managers', 'jobs').waitFor(/http:\/\/127\S+/);
-  assert.match(await (await fetch(url)).text(), /<title>/);
+  // Under Wine 8.0, `fetch` cannot connect.
+  const [page] = await once(get(url, { agent: false }), 'response');
+  assert.match((await page.toArray()).join(''), /<title>/);
 
   await expectCommand(t, 'backup jobs.backup --managers jobs', /jobs\.backup/);
   await agent.close();

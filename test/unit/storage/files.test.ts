@@ -3,6 +3,7 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { NEEDS_LINUX } from '../../linux.js';
 import { packageRoot } from '../../../src/shared/package.js';
 import { getNextPath, replaceFile, replaceFileSync } from '../../../storage/files.js';
 import t from '../../exact-tap.js';
@@ -55,7 +56,7 @@ t.test('a source that fails leaves only the old file', async (t) => {
 
 t.test(
   'each replacement syncs the file, renames it, and syncs the directory',
-  { skip: spawnSync('strace', ['true']).status !== 0 && 'needs strace' },
+  { skip: NEEDS_LINUX.skip || (spawnSync('strace', ['true']).status !== 0 && 'needs strace') },
   async (t) => {
     const { directory, path } = createFile();
     const trace = join(root, 'trace');

@@ -2,6 +2,7 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
+import { isLinux } from '../../../system/platform.js';
 import { serverId } from '../../../raft/ids.js';
 import { logKey } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
@@ -84,7 +85,8 @@ const GARBLED: Record<string, Tear> = {
   'a flipped bit that makes the file look short': (file) => flipAt(file, 3 * 32_768 + 5),
 };
 const KEPT = { lastIndex: 3, term: 2, vote: 1, repair: null, isReported: true };
-const MARK = { index: 4, term: 2 };
+/** Only Linux has a boot id. Without one, the mark covers the whole reach of the last slot. */
+const MARK = { index: isLinux ? 4 : 132, term: 2 };
 
 for (const [voters, reopens] of [
   [1, false],

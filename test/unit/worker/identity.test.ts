@@ -2,6 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { NEEDS_LINUX } from '../../linux.js';
 import t, { type Test } from '../../exact-tap.js';
 import { toLogger, silentLogger } from '../../../src/shared/logger.js';
 import { systemRandom } from '../../../src/shared/random.js';
@@ -48,28 +49,24 @@ t.test(
   },
 );
 
-t.test(
-  'a worker registers with the boot id',
-  { skip: process.platform !== 'linux' && 'needs Linux' },
-  async (t) => {
-    const identity = await openIdentity(folder(t), 'w', MANAGERS, systemRandom, silentLogger);
-    const incarnation = await new Promise<string>((resolve) => {
-      const connection = {
-        findLeader: async () => 'http://a:1',
-        setHeartbeat: () => {},
-        call: (_address: string, _route: string, { body }: { body: { incarnation: string } }) =>
-          new Promise(() => resolve(body.incarnation)),
-      } as never;
-      const clock = new ManualClock();
-      void new Worker({ managers: MANAGERS, executors: {}, identity, clock, connection }).start();
-    });
-    await identity.release();
-    t.equal(
-      parseBootId(incarnation),
-      readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8),
-    );
-  },
-);
+t.test('a worker registers with the boot id', NEEDS_LINUX, async (t) => {
+  const identity = await openIdentity(folder(t), 'w', MANAGERS, systemRandom, silentLogger);
+  const incarnation = await new Promise<string>((resolve) => {
+    const connection = {
+      findLeader: async () => 'http://a:1',
+      setHeartbeat: () => {},
+      call: (_address: string, _route: string, { body }: { body: { incarnation: string } }) =>
+        new Promise(() => resolve(body.incarnation)),
+    } as never;
+    const clock = new ManualClock();
+    void new Worker({ managers: MANAGERS, executors: {}, identity, clock, connection }).start();
+  });
+  await identity.release();
+  t.equal(
+    parseBootId(incarnation),
+    readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8),
+  );
+});
 
 t.test('of many contenders for the lock of a killed process, one wins', async (t) => {
   const path = join(folder(t), 'long'.repeat(40), 'lock');

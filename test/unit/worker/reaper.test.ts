@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { NEEDS_LINUX } from '../../linux.js';
 import t from '../../exact-tap.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
@@ -11,6 +12,7 @@ t.setTimeout(300_000);
 
 t.test(
   'exec: a killed guard is replaced, and the new one knows the running programs',
+  NEEDS_LINUX,
   async (t) => {
     const directory = folder(t);
     const guard = new ProcessReaper(silentLogger);
@@ -66,6 +68,7 @@ t.test(
 
 t.test(
   'exec: a guard that fails to start throws nothing, and is retried with the next program',
+  NEEDS_LINUX,
   async (t) => {
     const host = spawn(
       '/bin/sh',

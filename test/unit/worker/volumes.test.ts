@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { NEEDS_LINUX } from '../../linux.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { createOutcome, type ExecutorHooks } from '../../../src/worker/executors/executor.js';
 import { Volumes } from '../../../src/worker/volumes/volumes.js';
@@ -49,7 +50,7 @@ t.test('a late deletion spares a later volume, and nothing starts on another one
 
 t.test(
   'a writer waits for the supervisor of a killed worker, whatever the path',
-  { skip: process.platform !== 'linux' },
+  NEEDS_LINUX,
   async (t) => {
     const path = join(folder(t), 'données 2');
     const { clock, started, start } = await open(t, path);

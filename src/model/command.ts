@@ -8,7 +8,7 @@ import type {
 } from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { RetryHints } from './attempts.js';
-import type { HistoryWrite } from './history.js';
+import type { HistoryWrite, SuspendRequest } from './history.js';
 import type { SerializedValue } from './payload.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
@@ -310,7 +310,7 @@ export type ReportItem =
       readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
       /** With `released`: the task is suspended until its history is longer than this. */
-      readonly suspend?: { readonly length: number };
+      readonly suspend?: SuspendRequest;
       /** With `suspend`: its next place in its queue, as the leader chose it. Default: the last. */
       readonly place?: number;
     } & RetryHints);

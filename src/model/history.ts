@@ -101,6 +101,14 @@ export interface HistoryWrite<Children> {
   readonly values: readonly CheckpointValue[];
 }
 
+/** How an attempt ends whose task continues later. */
+export interface SuspendRequest {
+  /** The task is due again when its history is longer than this. */
+  readonly length: number;
+  /** For `continueAsNew`: the index of the note with which a new history begins. */
+  readonly nextInputIndex?: number;
+}
+
 /** Consecutive entries and checkpoint values, each from the position that was asked for. */
 export interface HistoryPage {
   /** How many entries and values the task has. */

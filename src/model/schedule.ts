@@ -39,7 +39,7 @@ export interface ScheduleSpec {
   readonly id: ScheduleId;
   readonly trigger: Trigger;
   readonly overlap: Overlap;
-  /** Which missed runs are made up. latest: the newest of the last hour. all: the oldest 100. */
+  /** Which missed runs are made up. latest: the newest. all: the oldest 100. */
   readonly catchUp: 'latest' | 'all';
   /** A run must start within this many milliseconds of its due time. Default 0: no limit. */
   readonly startWithin?: number;

@@ -8,8 +8,8 @@ import { shareAcrossCopies } from '../model/shared-class.js';
 export interface DependencyResult<Value = unknown> {
   /** The id of the task. */
   readonly id: string;
-  /** Unfinished if it is being retried. null for an element that was purged before the submit. */
-  readonly state: TaskState | null;
+  /** Unfinished if it is being retried. */
+  readonly state: TaskState;
   /** What its handler returned; null unless it succeeded. */
   readonly value: Value;
   /** The exit code of its program or container, or null if there is none. */
@@ -97,7 +97,8 @@ export interface HandlerContext {
   readonly dependencyTraces: DependencyTraces | null;
   /**
    * Fetches the results of its dependencies, in the order of `dependsOn`. A workflow or array stands
-   * for its tasks. Waits while the cluster has no leader, and rejects if the attempt is stopped.
+   * for its tasks. Waits while the cluster has no leader, and rejects if the attempt is stopped,
+   * or with the code `resultPurged` if one was purged before the submit.
    */
   readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
   /** The same for `for await`, with one page in memory at a time. */
@@ -116,11 +117,12 @@ export interface HandlerContext {
   readonly sleep: (name: string, duration: number | string) => Promise<void>;
   /**
    * Waits for the oldest unused signal with this name, and returns its value. After `timeout`
-   * it throws an error with the code `signalTimeout`.
+   * it throws an error with the code `signalTimeout`. If an earlier wait for this name is still open,
+   * the task fails with `duplicateWait`, unless they begin together or this one is `concurrent`.
    */
   readonly waitForSignal: <Value = unknown>(
     name: string,
-    options?: { readonly timeout?: number | string },
+    options?: { readonly timeout?: number | string; readonly concurrent?: boolean },
   ) => Promise<Value>;
   /**
    * Starts children, waits until all have ended, and returns their values in order. Throws an
@@ -130,6 +132,11 @@ export interface HandlerContext {
     name: string,
     children: readonly ChildTask[],
   ) => Promise<Value[]>;
+  /**
+   * Ends this run, and calls the handler again with `input`, without its steps and checkpoints. The
+   * task keeps its id and its unused signals. Never resolves; throws a StoppedError after a cancel.
+   */
+  readonly continueAsNew: (input: unknown) => Promise<never>;
   /**
    * Calls `body`, whose steps, waits and children go on after a cancel that is not forced. All others
    * then throw a StoppedError. Use it to undo work, or for steps that must not be separated.

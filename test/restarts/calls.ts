@@ -289,7 +289,8 @@ export class Draw {
     const first = { taskId, epoch, state: 'running', progress: null, write } as const;
     if (this.flag()) return [first, this.report(attempt)];
     this.#scene.attempts.delete(epoch);
-    return [first, { taskId, epoch, state: 'released', suspend: { length: 1000 } }];
+    const next = epoch % 4 === 0 && { nextInputIndex: 0 };
+    return [first, { taskId, epoch, state: 'released', suspend: { length: 1000, ...next } }];
   }
 
   /** A report about the attempt. Forgets it if that is its end. */

@@ -122,14 +122,18 @@ export async function checkResults(
   checker: WorkflowChecker,
   context: HandlerContext,
 ): Promise<void> {
-  const results = await context.results();
-  const deleted = results.filter(({ state }) => state === null).map(({ id }) => id);
+  const workflow = context.taskId.split(':')[0];
+  const results = await context.results().catch((error) => {
+    if (error.code !== 'resultPurged') throw error;
+    if (error.message.includes(` ${workflow}:`)) fail('results', `${context.taskId}: ${error}`);
+    return null;
+  });
+  if (results === null) return;
   const actual = results.map(({ id }) => id);
-  const expected = checker.expectResults(context.taskId, deleted);
+  const expected = checker.expectResults(context.taskId);
   if (actual.join() !== expected.join())
     fail('results', `${context.taskId} gets the results of ${actual}, and not of ${expected}`);
-  const workflow = context.taskId.split(':')[0];
   for (const { id, state, value } of results)
-    if (state === null ? id.startsWith(`${workflow}:`) : state === 'succeeded' && value === null)
+    if (state === 'succeeded' && value === null)
       fail('results', `${context.taskId} does not get the result of ${id}`);
 }

@@ -1,8 +1,6 @@
 import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.js';
 import { nextRun, TriggerError } from './next-run.js';
 
-/** Without `startWithin`, the latest missed run is caught up for this long after its due time. */
-const CATCH_UP_WINDOW_MS = 3_600_000;
 /** Due times of a pattern are counted only up to this number, because each takes 0.1 ms. */
 const MAX_COUNTED_RUNS = 200;
 
@@ -58,7 +56,7 @@ export function getDueOccurrences(
   }
   const count =
     trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
-  const isRecent = at - latest <= (startWithin || CATCH_UP_WINDOW_MS);
+  const isRecent = !startWithin || at - latest <= startWithin;
   const runs = catchUp === 'all' ? oldest.slice(0, MAX_CATCH_UP_RUNS) : isRecent ? [latest] : [];
   return { runs, missedRuns: count - runs.length, nextDueAt };
 }

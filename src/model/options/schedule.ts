@@ -31,8 +31,7 @@ export const SCHEDULE_ROWS = {
   }),
   catchUp: option(oneOf('latest', 'all'), {
     default: 'latest',
-    description:
-      'Which missed due times are caught up: the latest, if it is less than an hour ago, or all, up to the oldest 100',
+    description: 'Which missed due times are caught up: the latest, or all, up to the oldest 100',
     placeholder: 'which',
   }),
 };

@@ -204,7 +204,9 @@ export const ReportItemSchema = Type.Union([
     /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
     /** With `released`: a handler's task is suspended until its history is longer than this. */
-    suspend: Type.Optional(Type.Object({ length: HistoryIndex })),
+    suspend: Type.Optional(
+      Type.Object({ length: HistoryIndex, nextInputIndex: Type.Optional(HistoryIndex) }),
+    ),
     /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
     postpone: Type.Optional(
       Type.Object({

@@ -13,7 +13,7 @@ import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { CommandStarter } from './command.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { HistoryPage, HistoryWrite } from '../../model/history.js';
+import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/history.js';
 import type { ReportVerdict } from '../../model/command.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
@@ -32,7 +32,7 @@ export interface ExecutionOutcome extends RetryHints {
   /** The approximate length of `result` as JSON, by which reports are split. */
   readonly bytes: number;
   /** With `released`: a handler waits until its history has more than `length` entries. */
-  readonly suspend?: { readonly length: number };
+  readonly suspend?: SuspendRequest;
 }
 
 /** An attempt that an executor has started. */

@@ -5,6 +5,7 @@ import { toVariableText } from '../../model/parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
+import { codedError } from './errors.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
 import { VALUE_FILE } from './value-file.js';
 import { decodeToJson, decodeToValues } from '../../shared/payload.js';
@@ -26,6 +27,16 @@ export async function collectResults<Value>(
   for await (const page of readPages(read, decodeToValues))
     results.push(...(page as DependencyResult<Value>[]));
   return results;
+}
+
+/** Throws `resultPurged` if a result is missing, because a sum over the others would look right. */
+export function requireKept(page: ResultsPage): ResultsPage {
+  const purged = page.results.find(({ state }) => state === null);
+  if (purged === undefined) return page;
+  throw codedError(
+    'resultPurged',
+    `the result of ${purged.id} was purged before this task needed it: raise the retention of its queue, or put both into one workflow`,
+  );
 }
 
 /** For all variables from results together. Linux allows 128 KiB for one, and 2 MiB for all. */

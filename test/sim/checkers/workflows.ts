@@ -132,12 +132,11 @@ export class WorkflowChecker {
   }
 
   /** The ids whose results a task gets, in order. */
-  expectResults(id: string, deleted: readonly string[]): string[] {
+  expectResults(id: string): string[] {
     const task = this.#models.get(id) as Model;
     const owner = /:\d+$/.test(id) ? (task.parent as Model) : task;
-    // A deleted array is one result, because nothing says which elements it had.
     const leaves = (each: Model): string[] =>
-      each.members === null || deleted.includes(each.id) ? [each.id] : each.members.flatMap(leaves);
+      each.members === null ? [each.id] : each.members.flatMap(leaves);
     this.stats.results++;
     return owner.dependsOn.flatMap((each) => leaves(this.#models.get(each.id) as Model));
   }

@@ -139,7 +139,8 @@ export class ProgramCluster {
           maxAttempts === null ? {} : { maxAttempts },
         ),
       sleep: (name, ms) => context.sleep(name, ms),
-      waitForSignal: (_name, signal, timeout) => context.waitForSignal(signal, { timeout }),
+      waitForSignal: (_name, signal, timeout) =>
+        context.waitForSignal(signal, { timeout, concurrent: true }),
       runChildren: (name, jobs, allowFailure) =>
         context.runChildren(
           name,

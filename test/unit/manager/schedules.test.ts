@@ -28,77 +28,79 @@ const tasks = async (sim: VirtualCluster): Promise<string[]> =>
     .map(({ id }) => id)
     .sort();
 
-t.test(
-  'missed runs: either the newest of the last hour is run, or all of them up to 100',
-  async (t) => {
-    const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
-    const hourly = { type: 'every', everyMs: HOUR } as const;
-    const at = Date.parse('2027-01-01T12:00:30Z');
-    const due = at - 30_000;
-    const occurrences = (
-      trigger: typeof minutely | typeof hourly,
-      catchUp: 'latest' | 'all',
-      dueAt: number,
-    ) => getDueOccurrences({ trigger, catchUp, dueAt }, at);
-    t.same(occurrences(minutely, 'latest', due), {
-      runs: [due],
-      missedRuns: 0,
-      nextDueAt: due + MINUTE,
-    });
-    t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
-      runs: [due],
-      missedRuns: 5,
-      nextDueAt: due + MINUTE,
-    });
-    t.same(occurrences(minutely, 'latest', due - 500 * HOUR), {
-      runs: [due],
-      missedRuns: 199,
-      nextDueAt: due + MINUTE,
-    });
-    t.same(occurrences(hourly, 'latest', at - 30 * MINUTE), {
-      runs: [at - 30 * MINUTE],
-      missedRuns: 0,
-      nextDueAt: at + 30 * MINUTE,
-    });
-    t.same(occurrences(hourly, 'latest', at - 90 * MINUTE), {
-      runs: [at - 30 * MINUTE],
-      missedRuns: 1,
-      nextDueAt: at + 30 * MINUTE,
-    });
-    t.equal(
-      nextOccurrence(hourly, at, due + 2 * HOUR),
-      due + 2 * HOUR,
-      'a pause that ends before the due time changes nothing',
-    );
-    const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
-    t.same(
-      getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
-      { runs: [], missedRuns: 1, nextDueAt: due + 15 * HOUR },
-      'more than an hour ago',
-    );
-    t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
-      runs: [due - 33 * HOUR, due - 9 * HOUR],
-      missedRuns: 0,
-      nextDueAt: due + 15 * HOUR,
-    });
-    const many = occurrences(minutely, 'all', due - 149 * MINUTE);
-    t.same(
-      [many.runs.length, many.runs[0], many.missedRuns, many.nextDueAt],
-      [100, due - 149 * MINUTE, 50, due + MINUTE],
-      'the oldest run first, and the rest are counted',
-    );
-    const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
-    t.same(
-      [intervals.runs.length, intervals.missedRuns, intervals.nextDueAt],
-      [100, 901, at + HOUR],
-    );
-    t.same(
-      getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
-      { runs: [5], missedRuns: 0, nextDueAt: null },
-      'a one-off run is never too late',
-    );
-  },
-);
+t.test('missed runs: either the newest is run, or all of them up to 100', async (t) => {
+  const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
+  const hourly = { type: 'every', everyMs: HOUR } as const;
+  const at = Date.parse('2027-01-01T12:00:30Z');
+  const due = at - 30_000;
+  const occurrences = (
+    trigger: typeof minutely | typeof hourly,
+    catchUp: 'latest' | 'all',
+    dueAt: number,
+  ) => getDueOccurrences({ trigger, catchUp, dueAt }, at);
+  t.same(occurrences(minutely, 'latest', due), {
+    runs: [due],
+    missedRuns: 0,
+    nextDueAt: due + MINUTE,
+  });
+  t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
+    runs: [due],
+    missedRuns: 5,
+    nextDueAt: due + MINUTE,
+  });
+  t.same(occurrences(minutely, 'latest', due - 500 * HOUR), {
+    runs: [due],
+    missedRuns: 199,
+    nextDueAt: due + MINUTE,
+  });
+  t.same(occurrences(hourly, 'latest', at - 30 * MINUTE), {
+    runs: [at - 30 * MINUTE],
+    missedRuns: 0,
+    nextDueAt: at + 30 * MINUTE,
+  });
+  t.same(occurrences(hourly, 'latest', at - 90 * MINUTE), {
+    runs: [at - 30 * MINUTE],
+    missedRuns: 1,
+    nextDueAt: at + 30 * MINUTE,
+  });
+  t.equal(
+    nextOccurrence(hourly, at, due + 2 * HOUR),
+    due + 2 * HOUR,
+    'a pause that ends before the due time changes nothing',
+  );
+  const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
+  t.same(
+    getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, at),
+    { runs: [due - 9 * HOUR], missedRuns: 0, nextDueAt: due + 15 * HOUR },
+    'however late it is',
+  );
+  t.same(
+    getDueOccurrences(
+      { trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR, startWithin: HOUR },
+      at,
+    ),
+    { runs: [], missedRuns: 1, nextDueAt: due + 15 * HOUR },
+    'unless it is too late for startWithin',
+  );
+  t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, at), {
+    runs: [due - 33 * HOUR, due - 9 * HOUR],
+    missedRuns: 0,
+    nextDueAt: due + 15 * HOUR,
+  });
+  const many = occurrences(minutely, 'all', due - 149 * MINUTE);
+  t.same(
+    [many.runs.length, many.runs[0], many.missedRuns, many.nextDueAt],
+    [100, due - 149 * MINUTE, 50, due + MINUTE],
+    'the oldest run first, and the rest are counted',
+  );
+  const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
+  t.same([intervals.runs.length, intervals.missedRuns, intervals.nextDueAt], [100, 901, at + HOUR]);
+  t.same(
+    getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
+    { runs: [5], missedRuns: 0, nextDueAt: null },
+    'a one-off run is never too late',
+  );
+});
 
 t.test('an invalid schedule is rejected, with the field and the reason', async (t) => {
   const sim = await VirtualCluster.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });

@@ -229,6 +229,14 @@ t.test(
   },
 );
 
+t.test('a sum does not leave out a result that was purged before its submit', async (t) => {
+  const { client } = await start(t);
+  await client.submit('square', undefined, { id: 'array', array: { from: 2, to: 3 } });
+  await client.waitFor('array');
+  await client.deleteTask('array:2');
+  await t.rejects(client.run('sum', undefined, { dependsOn: ['array'] }), { code: 'resultPurged' });
+});
+
 t.test('the retry of an error group also runs what ended because of it', async (t) => {
   const { client, failing } = await start(t);
   failing.add('flow:a');

@@ -19,6 +19,7 @@ interface StoredError extends HistoryEntry {
 /** These failures are not replayed from the history, so a deploy can repair them. */
 const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
   'duplicateStep',
+  'duplicateWait',
   'nestedStep',
   'invalidStep',
   'stepMismatch',

@@ -1,6 +1,6 @@
 import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/history.js';
-import { signalKey } from '../../../model/stored-history.js';
+import { type HistoryTables, signalKey } from '../../../model/stored-history.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { findTask } from '../../queries/views.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
@@ -48,11 +48,25 @@ function accept(
   if (unusedSignals > MAX_UNUSED_SIGNALS || unusedSignalBytes > MAX_UNUSED_SIGNAL_BYTES)
     return 'tooMany';
   if (!hasRoomForSignal(state, task, bytes)) return 'stateFull';
-  const { sent, taken } = findRow(context, header, 'inbox', name) ?? { sent: 0, taken: 0 };
-  changeHeader(context, task, { unusedSignals, unusedSignalBytes });
-  putRow(context, task, 'signal', signalKey(name, sent), { name, at: state.nowMs, payload });
-  putRow(context, task, 'inbox', name, { sent: sent + 1, taken });
+  keepSignal(context, task, { name, at: state.nowMs, payload });
   return null;
+}
+
+/** Adds an unused signal without checking any limit. */
+export function keepSignal(
+  context: ApplyContext,
+  task: TaskEntry,
+  row: Required<HistoryTables['signal']>,
+): void {
+  const { name, payload } = row;
+  const header = headerOf(task);
+  const { sent, taken } = findRow(context, header, 'inbox', name) ?? { sent: 0, taken: 0 };
+  changeHeader(context, task, {
+    unusedSignals: header.unusedSignals + 1,
+    unusedSignalBytes: header.unusedSignalBytes + plainBytes(payload),
+  });
+  putRow(context, task, 'signal', signalKey(name, sent), row);
+  putRow(context, task, 'inbox', name, { sent: sent + 1, taken });
 }
 
 const findWait = ({ state }: ApplyContext, task: TaskEntry, kind: 'wait' | 'sleep', name: string) =>

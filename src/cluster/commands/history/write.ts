@@ -11,6 +11,7 @@ import {
   isWait,
   MAX_ENTRIES,
   MAX_STEPS,
+  type SuspendRequest,
 } from '../../../model/history.js';
 import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
@@ -19,6 +20,7 @@ import { changeHeader, findRow, headerOf, putRow } from '../../state/history/rec
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
 import { submitChildren } from './children.js';
+import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
 import { append, deliver, isCancelled, openWait } from './waits.js';
 
@@ -150,12 +152,13 @@ function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
 export function suspend(
   context: ApplyContext,
   task: TaskEntry,
-  { length }: { readonly length: number },
+  { length, nextInputIndex }: SuspendRequest,
   result: AttemptResult,
   place = Number.POSITIVE_INFINITY,
 ): void {
   const { state } = context;
   markInProgress(context, task);
+  if (nextInputIndex !== undefined) continueAsNew(context, task, nextInputIndex);
   const waits = state.histories.listWaits(task.id);
   const isDue = waits.length === 0 || headerOf(task).length > length;
   changeTask(context, task, {

@@ -58,7 +58,14 @@ export const readRow = <Table extends HistoryTable>(
   table: Table,
   position: number,
 ): HistoryTables[Table] =>
-  read(source, rowKey(header, table, read(source, positionKey(header, table, position))));
+  read(source, rowKey(header, table, readRowName(source, header, table, position)));
+
+export const readRowName = (
+  source: Source,
+  header: Ref,
+  table: HistoryTable,
+  position: number,
+): string => read(source, positionKey(header, table, position));
 
 /** The header of the task's history, which is empty if it has none. */
 export const headerOf = ({ status }: Pick<TaskEntry, 'status'>): HistoryHeader =>

@@ -51,7 +51,7 @@ import {
 } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, StoppedError, schemaErrors } from '../errors.js';
-import { collectResults, streamResults } from '../results.js';
+import { collectResults, requireKept, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import {
   decodeValue,
@@ -233,8 +233,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     else
       loadHistory(assignment.history, this.#openHistory())
         .then((history) => {
-          this.#getSteps(history);
-          if (this.#stopReason === null) this.#run(input);
+          const { continuedWith } = this.#getSteps(history);
+          if (this.#stopReason === null)
+            this.#run(continuedWith === null ? input : decodeValue(continuedWith));
           else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
         })
         .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
@@ -292,7 +293,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { name } = run as { readonly name: string };
     const { readResults } = this.#hooks;
     const read: ResultReader | undefined =
-      readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor)));
+      readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor).then(requireKept)));
     const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> & FormerNames =
       {
         taskId,
@@ -323,6 +324,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
         waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
         runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+        continueAsNew: (input) => this.#getSteps().continueAsNew(input),
         nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
         getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
         setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
@@ -495,8 +497,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     if (end.type === 'returned')
       return this.#hasCompleted ? valueToOutcome(end.value) : this.#stoppedOutcome();
     if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
-    if (end.type === 'suspended')
-      return { ...createOutcome('released', {}), suspend: { length: end.length } };
+    if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
     return errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
   }
 

@@ -42,7 +42,9 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       if (suspend === undefined || task === null) prepared.push(outcome);
       else {
         const place = findNextPlace(task, deps.replica.state.queuedSeq);
-        prepared.push({ ...outcome, suspend: { length: suspend.length }, place });
+        const { length, nextInputIndex } = suspend;
+        const next = nextInputIndex !== undefined && { nextInputIndex };
+        prepared.push({ ...outcome, suspend: { length, ...next }, place });
       }
       continue;
     }

@@ -7,6 +7,8 @@ import type { ParsedInput } from './parsed-input.js';
 export type Note =
   /** What the handler's schema made of the input. */
   | { readonly type: 'input'; readonly input: ParsedInput }
+  /** The argument of `continueAsNew`. Managers copy it, without its name, into the next history. */
+  | { readonly type: 'nextInput'; readonly payload: SerializedValue }
   /** What `getCheckpoint` returned. */
   | { readonly type: 'read'; readonly payload: SerializedValue | null }
   /** The read with this number began a cursor's loop, which has ended at `payload` if there is one. */
@@ -50,6 +52,10 @@ export class Replay {
   /** The longest known await outside the steps, in milliseconds, or 0. */
   awaitedMs = 0;
   input: ParsedInput | null = null;
+  /** The input with which `continueAsNew` has begun this history, or null. */
+  continuedWith: SerializedValue | null = null;
+  /** The index of the last note with an input for the next history. */
+  nextInputIndex = -1;
   cancelIndex: number | null = null;
   /** The greatest `seen` of all entries, or -1. */
   seen = -1;
@@ -134,7 +140,10 @@ export class Replay {
     if (note.type === 'noChildren')
       return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
     if (note.type === 'input') this.input = note.input;
-    else if (note.type === 'awaited') this.awaitedMs = Math.max(this.awaitedMs, note.ms);
+    else if (note.type === 'nextInput') {
+      if (entry.name === '') this.continuedWith = note.payload;
+      else this.nextInputIndex = index;
+    } else if (note.type === 'awaited') this.awaitedMs = Math.max(this.awaitedMs, note.ms);
     else if (note.type === 'restart') {
       this.reads.clear();
       this.cursors.clear();

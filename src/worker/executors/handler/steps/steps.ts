@@ -7,11 +7,13 @@ import {
   type HistoryEntry,
   type HistoryWrite,
   MAX_STEPS,
+  type SuspendRequest,
 } from '../../../../model/history.js';
 import { decodeValue, encodeValue } from '../../../../shared/payload.js';
 import type {
   ChildTask,
   ErrorClass,
+  HandlerContext,
   StepContext,
   StepOptions,
 } from '../../../../protocol/handlers.js';
@@ -73,7 +75,7 @@ export type RunEnd =
   | HandlerEnd
   | { readonly type: 'aborted'; readonly error: unknown }
   | { readonly type: 'stopped'; readonly reason: StopReason }
-  | { readonly type: 'suspended'; readonly length: number; readonly waits: string };
+  | { readonly type: 'suspended'; readonly request: SuspendRequest; readonly waits: string };
 
 /** A step or wait that the handler has called. */
 interface Call {
@@ -81,6 +83,8 @@ interface Call {
   readonly name: string;
   readonly key: string;
   readonly isCancellable: boolean;
+  /** `#seen` at the time of the call. */
+  readonly seen: number;
   /** The code that made the call has ended. */
   isAbandoned?: boolean;
   readonly resolve: (value: unknown) => void;
@@ -145,7 +149,7 @@ export class Steps {
   readonly #storedErrors = new Set<unknown>();
   #cancel: StoppedError | null = null;
   #stopReason: StopReason | null = null;
-  #handlerEnd: RunEnd | null = null;
+  #handlerEnd: RunEnd | { readonly type: 'continued' } | null = null;
   #abortion: RunEnd | null = null;
   #hasLastNotes = false;
   #hasEnded = false;
@@ -190,13 +194,28 @@ export class Steps {
     });
   }
 
-  waitForSignal(name: string, options: { readonly timeout?: number | string } = {}) {
+  waitForSignal(name: string, options: Parameters<HandlerContext['waitForSignal']>[1] = {}) {
     return this.#call('wait', name, (call, isNew) => {
-      checkOptions('waitForSignal', options, { timeout: true });
+      checkOptions('waitForSignal', options, { timeout: true, concurrent: true });
+      if (isNew && !options.concurrent && this.#hasEarlierWait(name))
+        throw codedError(
+          'duplicateWait',
+          `an earlier wait for the signal '${name}' is still open, and would take the next one. If it has lost a race, await that same promise again, or use its timeout instead of the race. If each wait needs a signal of its own, pass { concurrent: true }`,
+        );
       const limit = options.timeout !== undefined && { delay: toDelay('timeout', options.timeout) };
       this.#waitCounts.set(name, (this.#waitCounts.get(name) ?? 0) + 1);
       if (isNew) this.#append(call, { kind: 'wait', ...limit });
     });
+  }
+
+  /** Whether a wait for this signal goes on that the handler has called before its last answer. */
+  #hasEarlierWait(name: string): boolean {
+    for (const call of this.#open.values()) {
+      if (call.seen === this.#seen) break;
+      const isCancelled = call.isCancellable && this.#cancel !== null;
+      if (call.kind === 'wait' && call.name === name && !isCancelled) return true;
+    }
+    return false;
   }
 
   runChildren(name: string, tasks: readonly ChildTask[]) {
@@ -212,6 +231,32 @@ export class Steps {
       } else if (fingerprint === undefined) this.#append(call, toEntry({ type: 'noChildren' }));
       else this.#append(call, { kind: 'children', children, fingerprint });
     });
+  }
+
+  /** Ends the handler. The managers replace its history when the attempt reports its suspension. */
+  continueAsNew(input: unknown): Promise<never> {
+    const name = 'continueAsNew';
+    this.#onCall();
+    try {
+      this.#requireOutsideBody(name);
+      if (this.#isOver) return forever();
+      const payload = encodeStored(name, input, this.#mask);
+      // A cancel that this history has inherited must not be passed on for ever.
+      if (this.#cancel === null && this.continuedWith !== null && this.#replay.cancelIndex === 1)
+        this.#noticeCancel(1);
+      if (this.#cancel !== null) return Promise.reject(this.#cancel);
+      this.#append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
+      this.#handlerEnd = { type: 'continued' };
+      this.#schedule();
+      return forever();
+    } catch (error) {
+      return this.#refuse(name, error);
+    }
+  }
+
+  /** The input that takes the place of the task's own, or null. */
+  get continuedWith(): SerializedValue | null {
+    return this.#replay.continuedWith;
   }
 
   async nonCancellable(body: () => unknown): Promise<unknown> {
@@ -342,6 +387,10 @@ export class Steps {
     return scope?.owner === this ? scope : null;
   }
 
+  get #isOver(): boolean {
+    return this.#handlerEnd !== null || this.#abortion !== null || this.#hasEnded;
+  }
+
   get #isInBody(): boolean {
     return this.#scope?.step != null;
   }
@@ -353,8 +402,7 @@ export class Steps {
     begin: (call: Call, isNew: boolean) => void,
   ): Promise<unknown> {
     this.#onCall();
-    const isOver = this.#handlerEnd !== null || this.#abortion !== null || this.#hasEnded;
-    if (isOver && !this.#isInBody) return forever();
+    if (this.#isOver && !this.#isInBody) return forever();
     try {
       this.#admit(kind, name);
       const key = toKey(name, kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null);
@@ -367,7 +415,7 @@ export class Steps {
       const isCancellable = this.#scope === null;
       let call!: Call;
       const answer = new Promise((resolve, reject) => {
-        call = { kind, name, key, isCancellable, resolve, reject, step: null };
+        call = { kind, name, key, isCancellable, seen: this.#seen, resolve, reject, step: null };
       });
       // A wait can fail while the handler awaits a step, and be awaited afterwards.
       if (kind !== 'step') answer.catch(() => {});
@@ -387,17 +435,21 @@ export class Steps {
     }
   }
 
-  #admit(kind: CallKind, name: string): void {
-    checkName(name, this.#mask);
+  #requireOutsideBody(name: string): void {
     if (this.#isInBody)
       throw codedError(
         'nestedStep',
         `'${name}' is inside step '${this.#scope?.step}': move it out of the step`,
       );
+  }
+
+  #admit(kind: CallKind, name: string): void {
+    checkName(name, this.#mask);
+    this.#requireOutsideBody(name);
     if (++this.#callCount > MAX_STEPS)
       throw codedError(
         'checkpointsTooLarge',
-        `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or hand over to a new task`,
+        `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or continueAsNew`,
       );
     if (kind === 'wait') return;
     if (this.#names.has(name))
@@ -419,7 +471,10 @@ export class Steps {
     this.#schedule();
   }
 
-  #append({ name, isCancellable }: Call, fields: Omit<NewEntry, 'name'>): void {
+  #append(
+    { name, isCancellable }: Pick<Call, 'name' | 'isCancellable'>,
+    fields: Omit<NewEntry, 'name'>,
+  ): void {
     this.#writeDeferredNotes();
     this.#sync.write({
       seen: this.#seen,
@@ -496,12 +551,16 @@ export class Steps {
     if (index === null || this.#cancel !== null || this.#turns.hasAnswerBefore(index)) return false;
     // The handler has not yet made the calls that it made before the cancel.
     if (this.#open.size === 0 && this.#seen <= this.#replayedThrough) return false;
+    this.#noticeCancel(index);
+    return true;
+  }
+
+  #noticeCancel(index: number): void {
     this.#cancel = new StoppedError('cancelled', 'cancelled');
     this.#beginsAt = this.#seen = Math.max(this.#seen, index + 1);
     for (const call of this.#due)
       if (call.isCancellable && !this.#hasBegun(call)) this.#rejectAsCancelled(call);
     this.#host.onCancel(this.#cancel);
-    return true;
   }
 
   #rejectAsCancelled(call: Call): void {
@@ -645,11 +704,16 @@ export class Steps {
     const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
       this.#handlerEnd === null ? !isAbandoned : kind === 'step',
     );
-    if (!isWaiting) return this.#handlerEnd;
+    if (!isWaiting && this.#handlerEnd?.type !== 'continued') return this.#handlerEnd;
     if (this.#stopReason !== null) return { type: 'stopped', reason: this.#stopReason };
+    const { length } = this.#sync;
+    if (!isWaiting) {
+      const { nextInputIndex } = this.#replay;
+      return { type: 'suspended', request: { length, nextInputIndex }, waits: 'its next run' };
+    }
     return {
       type: 'suspended',
-      length: this.#sync.length,
+      request: { length },
       waits: describeWaits(
         [...this.#open.values()].map(({ kind, name }) => ({
           kind: kind === 'step' ? 'backoff' : kind,

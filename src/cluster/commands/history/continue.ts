@@ -1,0 +1,62 @@
+import type { HistoryHeader, HistoryTables } from '../../../model/stored-history.js';
+import {
+  changeHeader,
+  headerOf,
+  putRow,
+  readEntry,
+  readRow,
+  readRowName,
+} from '../../state/history/records.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { cancelChildren } from '../tasks.js';
+import { dropHistory } from './reopen.js';
+import { keepSignal } from './signals.js';
+import { append, cancelHistory } from './waits.js';
+
+type Signal = Required<HistoryTables['signal']>;
+
+/** How many ids of requests a new history takes over. With all of them it would grow for ever. */
+const MAX_KEPT_REQUESTS = 1000;
+
+/**
+ * Replaces the history by one that has only the note at `index`, which holds the next input, and the
+ * signals and the cancel that the handler has not seen.
+ */
+export function continueAsNew(context: ApplyContext, task: TaskEntry, index: number): void {
+  const header = headerOf(task);
+  if (index >= header.length) return;
+  const { payload = 'null', seen = index } = readEntry(context, header, index).entry;
+  const signals = [
+    ...listUnseenSignals(context, header, seen),
+    ...listUnusedSignals(context, header),
+  ];
+  cancelChildren(context, task, 'has continued as new');
+  // Its records are deleted at the end of the batch, or later.
+  dropHistory(context, task);
+  append(context, task, { entry: { kind: 'note', name: '', payload }, at: context.state.nowMs });
+  changeHeader(context, task, { lostBefore: task.status.lostAttempts });
+  if (header.isCancelled) cancelHistory(context, task);
+  for (const signal of signals) keepSignal(context, task, signal);
+  const requests = header.counts.request;
+  for (let position = Math.max(0, requests - MAX_KEPT_REQUESTS); position < requests; position++)
+    putRow(context, task, 'request', readRowName(context, header, 'request', position), true);
+}
+
+/** The signals that open waits have taken after the handler had seen `seen` entries. */
+function* listUnseenSignals(context: ApplyContext, header: HistoryHeader, seen: number) {
+  for (let index = seen; index < header.length; index++) {
+    const { entry, at } = readEntry(context, header, index);
+    if (entry.kind !== 'end' || entry.payload === undefined) continue;
+    const { name } = readEntry(context, header, entry.ref as number).entry;
+    yield { name, at, payload: entry.payload };
+  }
+}
+
+function listUnusedSignals(context: ApplyContext, header: HistoryHeader): Signal[] {
+  const signals: Signal[] = [];
+  for (let position = header.counts.signal - 1; signals.length < header.unusedSignals; position--) {
+    const { name, at, payload } = readRow(context, header, 'signal', position);
+    if (payload !== undefined) signals.push({ name, at, payload });
+  }
+  return signals.reverse();
+}

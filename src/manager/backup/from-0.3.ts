@@ -24,15 +24,25 @@ const MAX_NAMED = 20;
 const hasSteps = ({ status }: Task): boolean =>
   ((status as { checkpoints?: readonly unknown[] }).checkpoints?.length ?? 0) > 0;
 
-/** Rejects with `backupHasSteps` if a task would have to continue under the old rules of steps. */
-export async function requireConvertible(backup: Backup): Promise<void> {
+/** The version that each service with a rollout in progress is getting. */
+type Rollouts = ReadonlyMap<string, number>;
+
+/**
+ * Reads what `convertRecord` must know of other records. Rejects with `backupHasSteps` if a task
+ * would have to continue under the old rules of steps.
+ */
+export async function prepareConversion(backup: Backup): Promise<Rollouts> {
+  const rollouts = new Map<string, number>();
   const reader = new ChunkReader(backup.header.clusterId, backup.header.meta);
   const ids: string[] = [];
   for await (const chunk of backup.chunks())
     for (const [key, value] of reader.read(chunk))
-      if (key.startsWith(codec.UNFINISHED_RANGE.gte))
+      if (key.startsWith(SERVICES.range.gte)) {
+        const { id, version, rollout } = codec.decodeRecord<Service>(value, key);
+        if (rollout.state === 'progressing') rollouts.set(id, version);
+      } else if (key.startsWith(codec.UNFINISHED_RANGE.gte))
         for (const task of codec.decodePack(value)) if (hasSteps(task)) ids.push(task.id);
-  if (ids.length === 0) return;
+  if (ids.length === 0) return rollouts;
   const more = ids.length > MAX_NAMED ? ` and ${ids.length - MAX_NAMED} more` : '';
   throw new BackupError(
     'backupHasSteps',
@@ -45,6 +55,7 @@ export function convertRecord(
   key: string,
   value: Uint8Array,
   managers: readonly string[],
+  rollouts: Rollouts = new Map(),
 ): Uint8Array {
   if (key === codec.META_KEY)
     return codec.encodeMeta({ ...codec.decodeMeta(value), version: FIRST_VERSION });
@@ -63,7 +74,9 @@ export function convertRecord(
   }
   if (key.startsWith(SERVICES.range.gte)) {
     const { host: _, ...service } = codec.decodeRecord<Service & { host?: string }>(value, key);
-    const versions = service.versions.map(convertReferences);
+    const versions = service.versions
+      .map(convertReferences)
+      .map((version) => convertHold(version, service, rollouts));
     return codec.encodeRecord(withPlaces({ ...service, versions }));
   }
   return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
@@ -114,6 +127,16 @@ function convertReferences(version: ServiceVersion): ServiceVersion {
     template: { ...version.template, addresses },
     references: Object.fromEntries(texts),
   };
+}
+
+/** In 0.3.0, a held version waited for any rollout of a dependency. Now it lists those rollouts. */
+function convertHold(held: ServiceVersion, service: Service, rollouts: Rollouts): ServiceVersion {
+  if (held.hold?.taskId !== null) return held;
+  const appliedWith = (service.dependsOn ?? []).flatMap((id) => {
+    const version = rollouts.get(id);
+    return version === undefined ? [] : { id, version };
+  });
+  return { ...held, hold: { ...held.hold, appliedWith } };
 }
 
 type ServiceWithClaims = Service & { portClaims?: Record<string, NodeId[]> };

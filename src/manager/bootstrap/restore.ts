@@ -11,7 +11,7 @@ import type { WallTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, uuidBytes, randomString } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
-import { convertRecord, requireConvertible } from '../backup/from-0.3.js';
+import { convertRecord, prepareConversion } from '../backup/from-0.3.js';
 import { BackupError, type BackupHeader, FORMAT_OF_0_3 } from '../backup/header.js';
 import { decrypt } from '../keys/recovery-key.js';
 import { isCaOf } from '../keys/certificates.js';
@@ -88,7 +88,7 @@ export async function restore(
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
   const isOld = backup.header.format === FORMAT_OF_0_3;
-  if (isOld) await requireConvertible(backup);
+  const rollouts = isOld ? await prepareConversion(backup) : undefined;
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? randomString(random, 20) : originId;
@@ -146,7 +146,8 @@ export async function restore(
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { cas, own: null });
   const managers = oldBook.managers.map((manager) => manager.name);
-  const mapValue = (key: string, value: Uint8Array) => convertRecord(key, value, managers);
+  const mapValue = (key: string, value: Uint8Array) =>
+    convertRecord(key, value, managers, rollouts);
   const entries = () =>
     createTimelineEntries(
       { after: meta.index, term: newTerm, self, book },

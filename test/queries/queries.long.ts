@@ -344,7 +344,7 @@ situation('a task does not stop', {}, async (cluster, seen) => {
 situation('the task of a schedule hangs', {}, async (cluster, seen) => {
   await cluster.join('w1', 'a');
   await cluster.call('upsertSchedule', {
-    body: { id: 'report', every: '10s', task: JOB },
+    body: { id: 'report', every: '10s', overlap: 'skip', task: JOB },
   });
   await cluster.run(17);
   seen.fires('ScheduleFailing');

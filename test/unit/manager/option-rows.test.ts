@@ -211,6 +211,7 @@ for (const flag of listFlags(QUEUE_ROWS))
       const command = addFlags(new Command(), listFlags(QUEUE_ROWS), true);
       return parseFlags(QUEUE_ROWS, command.parse(words, { from: 'user' }).opts(), true);
     };
+    if (flag.key === 'haltOnFailure') await update({ ordered: true });
     t.same(await update(nest(flag.path, input)), shown, 'from a request');
     t.same(await update(fromFlags([flag.name, 'none'])), flag.row.default, 'none removes it');
     t.same(await update(fromFlags(args)), shown, 'from its flag');

@@ -14,6 +14,7 @@ import {
   toRealPath,
 } from '../../../agent/files.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { parseToken } from '../../../protocol/token.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
 import { configDirectory } from '../contexts.js';
 import { UsageError } from '../exit.js';
@@ -107,10 +108,16 @@ export function findLocalAgents(folder = '.'): string[] {
   );
 }
 
-/** The running one of `findLocalAgents`, if any. Throws a UsageError if several run. */
+/** The same for agents of one cluster. An agent without TLS has no peers. */
+function identifyCluster(dataDir: string): string {
+  const token = parseToken(readAccess(dataDir)?.token ?? '');
+  return token?.caFingerprint ? token.cluster : toRealPath(dataDir);
+}
+
+/** A running one of `findLocalAgents`, if any. Throws a UsageError if several clusters run. */
 export function chooseLocalAgent(folder = '.'): string | undefined {
   const running = findLocalAgents(folder).filter(isServing);
-  if (new Set(running.map(toRealPath)).size > 1)
+  if (new Set(running.map(identifyCluster)).size > 1)
     throw new UsageError(
       `several agents run in this folder: choose one with ${running.map((each) => `--managers ${each}`).join(' or ')}`,
     );
@@ -123,7 +130,7 @@ export async function refuseStoppedAgent(address: string, folder = '.'): Promise
   if (stopped.length === 0 || (await isListening(address))) return;
   throw new QuorateError(
     'noLeader',
-    `the agent of ${stopped.join(' or ')} is not running, and nothing listens at ${address}. Start the agent or the program that contains it, or name other managers with --managers`,
+    `the agent of ${stopped.join(' or ')} is not running, and nothing listens at ${address}. Start the program that contains it, or quorate agent --data-dir ${stopped[0]}, or name other managers with --managers`,
   );
 }
 

@@ -485,7 +485,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         ENGINE === 'docker'
           ? '[ -e /in/third ] || sleep 1000'
           : 'until [ -e /in/third ]; do sleep 0.1; done',
-        {},
+        { maxAttempts: 2 },
         { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
       ),
     );

@@ -249,7 +249,7 @@ t.test('how attempts end', { timeout: 0 }, async (t) => {
   for (const executor of EXECUTORS) {
     const skip = (executor === 'container' && PrivateEngine.missing()) || false;
     void t.test(executor, { skip, timeout: 0 }, async (t) => {
-      const args = executor === 'thread' ? ['--threads', '3'] : [];
+      const args = executor === 'thread' ? ['--threads', '4'] : [];
       if (executor === 'program') args.push('--allow', 'exec');
       const engine = executor === 'container' ? await PrivateEngine.start() : null;
       if (engine !== null) {

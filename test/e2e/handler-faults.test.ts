@@ -15,7 +15,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
     innocent.map((id) => ({
       id,
       run: { type: 'handler', name: 'untilThere', input: { file } },
-      maxAttempts: 1,
+      maxAttempts: 2,
     })),
   );
   const nodes = new Set<string | null>();

@@ -31,6 +31,7 @@ export function makeNextBuild(): string {
     'dist/src',
     'dist/raft',
     'dist/storage',
+    'dist/system',
   ])
     cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));

@@ -94,7 +94,7 @@ function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
   reconcileEvents(records, (event) => {
     counters.nowMs = Math.max(counters.nowMs, event.at);
     if (!isTaskEvent(event) || event.after === null) return;
-    if (event.kind === 'instance' || event.kind === 'rollout') return;
+    if (event.kind === 'instance') return;
     const id = event.id as TaskId;
     const hasFinished = FINISHED.has(event.after as TaskState);
     if (hasFinished || tasks.has(id)) missing.delete(id);

@@ -17,6 +17,11 @@ const row = (name: string, ...figures: (Series | undefined)[]): string[] => [
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
 const count = (value: number): string => value.toLocaleString('en-US');
 
+const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>): string[][] => [
+  [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
+  ...rows.map((of) => row(of.figure, of.quorate, of.overBullmq, of.overBase)),
+];
+
 /** The first row is the header. */
 const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[][] } = {
   submit: ({ results }) => [
@@ -51,6 +56,18 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
         ? [row(name, cells[0], cells[2], cells[3], cells[4], oneManager[at]?.cells[3])]
         : [],
     ),
+  ],
+  'slow-syncs': ({ results }) => [
+    ['2 ms more for a sync', 'three managers', 'BullMQ', 'ratio'],
+    ...results.flatMap(({ row: name, cells }) =>
+      /^(tasks|run)\/s/.test(name) ? [row(name, cells[0], cells[2], cells[3])] : [],
+    ),
+  ],
+  'embedded-node20': (result) => tabulateEmbedded(20, result),
+  'embedded-node24': (result) => tabulateEmbedded(24, result),
+  aged: ({ rows }) => [
+    ['', 'this build', '`baseline`', 'ratio'],
+    ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
   queues: ({ rows }) => [
     ['tasks a second: measured / reference', 'measured', 'reference', 'ratio'],

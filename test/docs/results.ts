@@ -16,6 +16,7 @@ export interface Provenance {
 type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'ratio', Each>;
 type ByName<Row> = Readonly<Record<string, Row>>;
 type PayloadRows = { row: string; cells: Series[] }[];
+type EmbeddedRow = { figure: string } & Record<'quorate' | 'overBullmq' | 'overBase', Series>;
 type HeapBytes = Record<'submitted' | 'charged', number>;
 export type SoakFigure = 'residentMiB' | 'heapMiB' | 'heapTotalMiB' | 'buffersMiB';
 type OverloadFigure = 'offered' | 'accepted' | 'completed' | 'elections' | 'nodesLost';
@@ -27,6 +28,10 @@ interface Results {
   latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
   /** The cells are: without TLS, with it, the peer, and the two ratios. */
   payloads: { results: PayloadRows; oneManager: PayloadRows };
+  'slow-syncs': { results: PayloadRows };
+  'embedded-node20': { rows: EmbeddedRow[] };
+  'embedded-node24': { rows: EmbeddedRow[] };
+  aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
   'step-bytes': {

@@ -1,5 +1,5 @@
 /** Draws the chart of README.md from bench/results/. */
-import type { Series } from '../../bench/support/report.js';
+import { ratios, type Series } from '../../bench/support/report.js';
 import { readResult, shortRevision } from './results.js';
 
 type Spread = Pick<Series, 'median' | 'lowest' | 'highest'>;
@@ -12,6 +12,8 @@ interface Row {
   readonly figures: Figures;
 }
 
+const embedded = readResult('embedded-node20');
+const slowSyncs = readResult('slow-syncs');
 const lifecycle = readResult('lifecycle');
 const latency = readResult('latency');
 const payloads = readResult('payloads');
@@ -33,8 +35,15 @@ function latencyRow(label: string, name: string): Row {
   return { label, unit: 'ms', figures: [quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms] };
 }
 
-function payloadRow(label: string, name: string): Row {
-  const cells = payloads.results.find(({ row }) => row === name)?.cells;
+function embeddedRow(label: string, name: string): Row {
+  const found = embedded.rows.find(({ figure }) => figure === name);
+  const { quorate, overBullmq } = required(found, name);
+  const bullmq = ratios(quorate.samples, overBullmq.samples);
+  return { label, unit: name.endsWith('ms') ? 'ms' : '/s', figures: [quorate, bullmq, overBullmq] };
+}
+
+function payloadRow(label: string, name: string, results = payloads.results): Row {
+  const cells = results.find(({ row }) => row === name)?.cells;
   // The other cells are those with TLS.
   const cell = (at: number): Spread => required(cells?.[at], name);
   return { label, unit: name.endsWith('ms') ? 'ms' : '/s', figures: [cell(0), cell(2), cell(3)] };
@@ -53,37 +62,74 @@ function pgBossRow(label: string, shape: string): Row {
   return { label, unit: '/s', figures: [measured, reference, ratio] };
 }
 
-const PEERS: Readonly<Record<string, readonly Row[]>> = {
-  BullMQ: [
-    lifecycleRow('Small tasks in batches, 50 workers', '50 workers, 10 slots, arrays of 100'),
-    payloadRow('Submit and await, 64 callers', 'run/s, 64 callers'),
-    lifecycleRow('Small tasks in batches, 200 workers', '200 workers, 10 slots, arrays of 100'),
-    workflowRow('Workflow: fan-in of 10,000 tasks', 'fanIn'),
-    lifecycleRow('Small tasks one by one, 50 workers', '50 workers, 10 slots, single adds'),
-    latencyRow('Submit to start, one caller', 'one caller with pauses'),
-    payloadRow('Tasks with 2 KiB of input', 'tasks/s, 2 KiB'),
-    payloadRow('Tasks with 16 KiB of input', 'tasks/s, 16 KiB'),
-    payloadRow(
-      'Submit to start, new managers',
-      "submit to start in the managers' first minute, ms",
-    ),
-    payloadRow('Tasks with 128 KiB of input', 'tasks/s, 128 KiB'),
-    payloadRow('Submit and await, one caller', 'run/s, one caller'),
-    workflowRow('Workflow: chain of 150 tasks', 'chain'),
-  ],
-  'pg-boss': [
-    pgBossRow('Group limits, 50 workers of 10 slots', '50 x 10'),
-    pgBossRow('Group limits, 1 worker of 500 slots', '1 x 500'),
-    pgBossRow('Group limits, 5 workers of 100 slots', '5 x 100'),
-  ],
-};
+interface Section {
+  readonly title: string;
+  readonly peer: string;
+  readonly rows: readonly Row[];
+}
+
+const SECTIONS: readonly Section[] = [
+  {
+    title: 'One copy each: an embedded agent',
+    peer: 'BullMQ',
+    rows: [
+      embeddedRow('Submit and await, 64 callers', '`run` a second, 64 callers'),
+      embeddedRow('Submit and await, one caller', '`run` a second, one caller'),
+      embeddedRow('Submit, one caller', '`submit` a second, one caller'),
+      embeddedRow('Tasks with 16 KiB of input', 'tasks of 16 KiB a second'),
+      embeddedRow('Submit to start, one caller', 'submit to start, ms'),
+      embeddedRow('Process start to the first result', 'start to the first result, ms'),
+    ],
+  },
+  {
+    title: 'Three managers, one Redis',
+    peer: 'BullMQ',
+    rows: [
+      lifecycleRow('Small tasks in batches, 50 workers', '50 workers, 10 slots, arrays of 100'),
+      payloadRow('Submit and await, 64 callers', 'run/s, 64 callers'),
+      lifecycleRow('Small tasks in batches, 200 workers', '200 workers, 10 slots, arrays of 100'),
+      workflowRow('Workflow: fan-in of 10,000 tasks', 'fanIn'),
+      lifecycleRow('Small tasks one by one, 50 workers', '50 workers, 10 slots, single adds'),
+      latencyRow('Submit to start, one caller', 'one caller with pauses'),
+      payloadRow('Tasks with 2 KiB of input', 'tasks/s, 2 KiB'),
+      payloadRow('Tasks with 16 KiB of input', 'tasks/s, 16 KiB'),
+      payloadRow(
+        'Submit to start, new managers',
+        "submit to start in the managers' first minute, ms",
+      ),
+      payloadRow('Tasks with 128 KiB of input', 'tasks/s, 128 KiB'),
+      payloadRow('Submit and await, one caller', 'run/s, one caller'),
+      workflowRow('Workflow: chain of 150 tasks', 'chain'),
+    ],
+  },
+  {
+    title: 'The same, if a sync takes 2 ms more',
+    peer: 'BullMQ',
+    rows: [
+      payloadRow('Submit and await, 64 callers', 'run/s, 64 callers', slowSyncs.results),
+      payloadRow('Submit and await, one caller', 'run/s, one caller', slowSyncs.results),
+      ...[2, 16, 128].map((size) =>
+        payloadRow(`Tasks with ${size} KiB of input`, `tasks/s, ${size} KiB`, slowSyncs.results),
+      ),
+    ],
+  },
+  {
+    title: 'Three managers, one PostgreSQL',
+    peer: 'pg-boss',
+    rows: [
+      pgBossRow('Group limits, 50 workers of 10 slots', '50 x 10'),
+      pgBossRow('Group limits, 1 worker of 500 slots', '1 x 500'),
+      pgBossRow('Group limits, 5 workers of 100 slots', '5 x 100'),
+    ],
+  },
+];
 
 const WIDTH = 860;
 const LINE = 24;
 const COLUMN = { label: 16, ours: 346, theirs: 426, ratio: WIDTH - 16 };
-const TICKS = [0.125, 0.25, 0.5, 1, 2, 4];
+const TICKS = [0.125, 0.25, 0.5, 1, 2, 4, 8];
 /** A logarithmic scale, on which half and twice the speed are equally far from the middle. */
-const x = (speed: number): number => Math.round(660 + 56 * Math.log2(speed));
+const x = (speed: number): number => Math.round(620 + 50 * Math.log2(speed));
 
 const text = (left: number, y: number, classes: string, content: string): string =>
   `<text x="${left}" y="${y}" class="${classes}">${content}</text>`;
@@ -108,10 +154,10 @@ function drawRow({ label, unit, figures: [ours, theirs, ratio] }: Row, y: number
   ].join('');
 }
 
-function drawPeer(peer: string, rows: readonly Row[], top: number): string {
+function drawSection({ title, peer, rows }: Section, top: number): string {
   const height = rows.length * LINE;
   return [
-    text(COLUMN.label, top, 'bold', `Against ${peer}`),
+    text(COLUMN.label, top, 'bold', title),
     text(COLUMN.ours, top, 'end muted', 'Quorate'),
     text(COLUMN.theirs, top, 'end muted', peer),
     ...TICKS.map(
@@ -132,15 +178,15 @@ rect { fill: var(--page, #fff) } text { fill: var(--text, #000) } path { fill: n
 .faster { stroke: var(--faster, #79b8ff); stroke-width: 15 } .slower { stroke: var(--slower, #ffb066); stroke-width: 15 }`;
 
 function listConditions(): string[] {
-  const results = [lifecycle, latency, payloads, workflows, queues];
+  const results = [embedded, lifecycle, latency, payloads, slowSyncs, workflows, queues];
   const machines = new Set(
     results.map(({ machine }) => `${machine.cores} cores, Node.js ${machine.node.slice(1)}`),
   );
   return [
     'Bars: the median of the ratios of alternating rounds, on a logarithmic scale. Whiskers: the lowest and highest round.',
     `Servers, workers and callers share one machine (${[...machines].join('; ')}). Handlers do no work. No TLS.`,
-    'Quorate has three managers. BullMQ has one Redis that syncs every write, and pg-boss one PostgreSQL, without replicas.',
-    `Measured on revision ${[...new Set(results.map(shortRevision))].join(' and ')}.`,
+    'Redis syncs every write. Three managers keep three copies on the one disk; Redis and PostgreSQL keep one.',
+    `Measured on revision ${[...new Set(results.map(shortRevision))].join(', ')}.`,
   ];
 }
 
@@ -151,9 +197,9 @@ export function drawSpeedChart(): string {
     text(x(1) + 10, 28, '', 'Quorate is faster →'),
   ];
   let y = 58;
-  for (const [peer, rows] of Object.entries(PEERS)) {
-    parts.push(drawPeer(peer, rows, y));
-    y += (rows.length + 1.5) * LINE;
+  for (const section of SECTIONS) {
+    parts.push(drawSection(section, y));
+    y += (section.rows.length + 1.5) * LINE;
   }
   for (const line of listConditions()) {
     parts.push(text(COLUMN.label, y, 'muted', line));

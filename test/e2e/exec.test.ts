@@ -273,6 +273,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
   const readLate = async (size: number): Promise<number> => {
     let total = 0;
     const stdout = onOutput(async ({ length }) => {
+      // The delay is the fault under test: it outlasts the time for which Docker keeps that output.
       if (total === 0) await sleep(systemClock, 4000);
       total += length;
     });

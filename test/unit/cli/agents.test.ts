@@ -17,6 +17,7 @@ import {
   waitForAgent,
 } from '../../../src/cli/lib/config/agents.js';
 import { freePort } from '../../../src/cli/lib/children.js';
+import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
 import t from '../../exact-tap.js';
 
 t.test(
@@ -89,4 +90,24 @@ t.test('a command finds the agent that runs in its folder', async (t) => {
     chownSync(near, 65_534, 65_534);
     t.equal(chooseLocalAgent(folder), deep);
   });
+});
+
+t.test('agents in one folder need no choice only if they are one cluster', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-agents-'));
+  t.teardown(() => rmSync(folder, { recursive: true }));
+  const choose = (clusters: string[], caFingerprint: string | null) => {
+    for (const [at, cluster] of clusters.entries()) {
+      const dataDir = `${folder}/a${at}`;
+      const [id, secret] = [`agent00${at}`, 's'.repeat(SECRET_LENGTH)];
+      const token = formatToken({ role: 'admin', cluster, id, secret, caFingerprint });
+      mkdirSync(getAgentFolder(dataDir), { recursive: true });
+      writeAccess(dataDir, { address: `127.0.0.1:710${at}`, token });
+      markServing(dataDir);
+    }
+    return chooseLocalAgent(folder);
+  };
+  const ca = 'c'.repeat(32);
+  t.equal(choose(['11111111', '11111111'], ca), `${folder}/a0`);
+  t.throws(() => choose(['11111111', '22222222'], ca), /several agents/);
+  t.throws(() => choose(['11111111', '11111111'], null), /several agents/, 'a copied directory');
 });

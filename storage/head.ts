@@ -1,5 +1,5 @@
 import { crc32 } from 'node:zlib';
-import type { HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
+import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term, term } from '../raft/ids.js';
 import { HEAD_KEY } from './keys.js';
 import { readChecksum, damaged, encodeRecord, decodeRecord, writeUint53 } from './record.js';
@@ -31,50 +31,77 @@ export interface Head {
 export const encodeHead = (head: Head): Buffer =>
   encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
 
-/** PERF: equals JSON.stringify, but caches `base` and `applied`, which seldom change. */
+/** A head on disk. The configuration of `applied` is left out if it is that of `base`. */
+type StoredHead = readonly [
+  position: readonly [
+    sequence: number,
+    previousHash: number,
+    hardState: HardState,
+    base: readonly [LogIndex, Term, hash: number],
+    last: readonly [LogIndex, Term, hash: number],
+    applied: readonly [LogIndex, Term],
+    generation: number,
+    damage: string | null,
+  ],
+  ofBase: Configuration,
+  ofApplied?: Configuration,
+];
+
+/**
+ * PERF: the head is most of a small batch, and a sync takes longer whenever the file needs another
+ * block. So it has few names, and no repeated configuration.
+ */
 export function serializeHead(head: Head): string {
-  const {
+  const { base, applied } = head;
+  const position = JSON.stringify([
+    head.sequence,
+    head.previousHash,
+    head.hardState,
+    [base.index, base.term, head.baseHash],
+    [head.lastIndex, head.lastTerm, head.lastHash],
+    [applied.index, applied.term],
+    head.generation,
+    head.damage ?? null,
+  ] satisfies StoredHead[0]);
+  const ofBase = serializeConfiguration(base.configuration);
+  const ofApplied = serializeConfiguration(applied.configuration);
+  return `[${position},${ofBase}${ofApplied === ofBase ? '' : `,${ofApplied}`}]`;
+}
+
+const configurationTexts = new WeakMap<Configuration, string>();
+
+function serializeConfiguration(configuration: Configuration): string {
+  let text = configurationTexts.get(configuration);
+  if (text === undefined) {
+    text = JSON.stringify(configuration);
+    configurationTexts.set(configuration, text);
+  }
+  return text;
+}
+
+function toHead([position, ofBase, ofApplied = ofBase]: StoredHead): Head {
+  const [sequence, previousHash, hardState, base, last, applied, generation, damage] = position;
+  return {
     sequence,
     previousHash,
     hardState,
-    base,
-    baseHash,
-    lastIndex,
-    lastTerm,
-    lastHash,
-    applied,
+    base: { index: base[0], term: base[1], configuration: ofBase },
+    baseHash: base[2],
+    lastIndex: last[0],
+    lastTerm: last[1],
+    lastHash: last[2],
+    applied: { index: applied[0], term: applied[1], configuration: ofApplied },
     generation,
     damage,
-  } = head;
-  return (
-    `{"sequence":${sequence},"previousHash":${previousHash},"hardState":${serializeHardState(hardState)},"base":${serializeMeta(base)},"baseHash":${baseHash},` +
-    `"lastIndex":${lastIndex},"lastTerm":${lastTerm},"lastHash":${lastHash},"applied":${serializeMeta(applied)},"generation":${generation},` +
-    `"damage":${damage == null ? 'null' : JSON.stringify(damage)}}`
-  );
-}
-
-const serializeHardState = (hardState: HardState): string =>
-  hardState.repair == null
-    ? `{"term":${hardState.term},"vote":${hardState.vote},"commit":${hardState.commit}}`
-    : JSON.stringify(hardState);
-
-const metaTexts = new WeakMap<SnapshotMeta, string>();
-
-function serializeMeta(meta: SnapshotMeta): string {
-  let text = metaTexts.get(meta);
-  if (text === undefined) {
-    text = JSON.stringify(meta);
-    metaTexts.set(meta, text);
-  }
-  return text;
+  };
 }
 
 export function decodeHead(value: Uint8Array): Head {
   const body = decodeRecord(HEAD_KEY, value);
   try {
-    return JSON.parse(
-      Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString(),
-    ) as Head;
+    return toHead(
+      JSON.parse(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString()),
+    );
   } catch (error) {
     throw damaged('The head record cannot be read, although its checksum is valid', error);
   }

@@ -161,7 +161,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   rmSync(join(directory, 'db', 'CURRENT'));
   await t.rejects(open(directory), {
     code: 'formatVersion',
-    message: /format version 9; this version of Quorate reads 5/,
+    message: /format version 9; this version of Quorate reads 6/,
   });
   // In that format the position file had no note.
   writeFileSync(join(directory, 'position'), file.subarray(0, 3 * 4096));

@@ -57,7 +57,7 @@ t.test(
   },
 );
 
-t.test('a head is written as equivalent JSON', async (t) => {
+t.test('a head is read as it was written', async (t) => {
   const repair = { index: logIndex(7), term: term(3) };
   const words: HardState[] = [
     hard(3, 2, 1),
@@ -67,18 +67,23 @@ t.test('a head is written as equivalent JSON', async (t) => {
   for (const hardState of words)
     for (const damage of [null, undefined, 'a "text"\n with ümläuts']) {
       const head = headOf(3, 2, 1, { hardState, ...(damage === undefined ? {} : { damage }) });
-      const output = JSON.parse(serializeHead(head)) as Head;
-      t.same(output, {
-        ...(JSON.parse(JSON.stringify(head)) as Head),
-        hardState: output.hardState,
-        damage: damage ?? null,
-      });
-      t.same(
-        { repair: null, ...output.hardState },
-        { ...hard(3, 2, 1), repair: hardState.repair ?? null },
-      );
-      t.same(decodeHead(encodeHead(head)).base, head.base);
+      t.strictSame(decodeHead(encodeHead(head)), { ...head, damage: damage ?? null });
     }
+});
+
+t.test('a head has each of its configurations once', async (t) => {
+  const meta = (index: number, book: string) => ({
+    index: logIndex(index),
+    term: term(index + 1),
+    configuration: { ...headOf(3, 2, 1).base.configuration, book },
+  });
+  for (const book of ['first book', 'second book']) {
+    const numbers = { sequence: 11, previousHash: 12, baseHash: 13, lastHash: 14, generation: 15 };
+    const metas = { base: meta(4, 'first book'), applied: meta(6, book) };
+    const head = headOf(9, 8, 6, { ...numbers, ...metas, damage: null });
+    t.strictSame(decodeHead(encodeHead(head)), head);
+    t.equal(serializeHead(head).split(book).length, 2);
+  }
 });
 
 t.test(

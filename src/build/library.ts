@@ -70,6 +70,21 @@ const forBundlers: Plugin = {
     ),
 };
 
+const CONSTANT = /^(?:const|(?:async )?function\*?) ([\w$]+)|^var ([\w$]+) = class\b/gm;
+const GETTER =
+  /^Object\.defineProperty\(exports, ["']([\w$]+)["'], \{\s+enumerable: true,\s+get: function ?\(\) \{\s+return ([\w$]+);\s+\}\s+\}\);/gm;
+
+/** PERF: Rolldown exports even constants through getters, of which a task would call hundreds. */
+const plainExports: Plugin = {
+  name: 'plain-exports',
+  renderChunk(code) {
+    const constants = new Set([...code.matchAll(CONSTANT)].map((found) => found[1] ?? found[2]));
+    return code.replace(GETTER, (getter, name: string, local: string) =>
+      constants.has(local) ? `exports.${name} = ${local};` : getter,
+    );
+  },
+};
+
 /** A standalone build of Next.js copies only the files that it finds by reading the code. */
 const FILES_OF_AGENT = `
 function neverCalled() {
@@ -85,7 +100,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
     tsconfig: false,
     external: [...INSTALLED, /\.(js|pl)\.json$/],
     makeAbsoluteExternalsRelative: false,
-    plugins: [forBundlers],
+    plugins: [forBundlers, plainExports],
     checks: { pluginTimings: false },
     transform: {
       target: 'node20',

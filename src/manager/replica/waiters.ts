@@ -24,19 +24,24 @@ export class TaskWaiters {
 
   /** Resolves on `wake` for this task, after `ms`, or on abort. Recheck the state afterwards. */
   wait(taskId: TaskId, ms: number, signal: AbortSignal): Promise<void> {
-    return this.waitForAll([taskId], ms, signal, 0);
+    return this.waitForAll([taskId], ms, { signal }, 0);
   }
 
-  /** Like `wait`, until all tasks are woken, but for at most `lingerMs` after the first. */
+  /**
+   * Like `wait`, until all tasks are woken, but for at most `lingerMs` after the first. An abort is
+   * noticed only after `lingerMs`. PERF: a call creates its signal on demand, which is slow.
+   */
   waitForAll(
     taskIds: readonly TaskId[],
     ms: number,
-    signal: AbortSignal,
+    call: { readonly signal: AbortSignal },
     lingerMs: number,
   ): Promise<void> {
     return new Promise((resolve) => {
       const left = new Set(taskIds);
+      let timer: Timer | null = null;
       let linger: Timer | null = null;
+      let signal: AbortSignal | null = null;
       const remove = (taskId: TaskId): void => {
         const set = this.#waiters.get(taskId);
         if (set?.delete(onWake) === true) this.#count -= 1;
@@ -44,9 +49,9 @@ export class TaskWaiters {
         left.delete(taskId);
       };
       const done = (): void => {
-        timer.cancel();
+        timer?.cancel();
         linger?.cancel();
-        signal.removeEventListener('abort', done);
+        signal?.removeEventListener('abort', done);
         for (const taskId of left) remove(taskId);
         resolve();
       };
@@ -58,9 +63,14 @@ export class TaskWaiters {
       for (const taskId of left)
         this.#waiters.set(taskId, (this.#waiters.get(taskId) ?? new Set()).add(onWake));
       this.#count += left.size;
-      const timer = this.#clock.after(ms, done);
-      signal.addEventListener('abort', done);
-      if (signal.aborted) done();
+      const watchCall = (): void => {
+        timer = this.#clock.after(ms - lingerMs, done);
+        signal = call.signal;
+        signal.addEventListener('abort', done);
+        if (signal.aborted) done();
+      };
+      if (lingerMs === 0) watchCall();
+      else timer = this.#clock.after(Math.min(ms, lingerMs), ms > lingerMs ? watchCall : done);
     });
   }
 

@@ -187,7 +187,7 @@ export async function awaitResults(
   replica: Replica,
   results: SubmitResult[],
   waitMs: number,
-  { caller, signal }: CallContext,
+  call: CallContext,
 ): Promise<void> {
   const unfinished = results
     .filter(({ id, error }) => error === null && replica.state.tasks.has(taskId(id)))
@@ -195,7 +195,7 @@ export async function awaitResults(
   const { finished } = replica.waiters;
   const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
   if (unfinished.length > 0 && !finished.full) {
-    await finished.waitForAll(unfinished, ms, signal, LINGER_MS);
+    await finished.waitForAll(unfinished, ms, call, LINGER_MS);
     // One log entry can end thousands of waits, so take turns in the work queue.
     await replica.work.yield('request');
   }
@@ -204,7 +204,7 @@ export async function awaitResults(
   for (const submitted of results) {
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
     const task = findTask(replica.state, taskId(submitted.id), replica.finished);
-    if (task === null || !canSee(caller?.queues, task)) continue;
+    if (task === null || !canSee(call.caller?.queues, task)) continue;
     submitted.state = task.status.state;
     if (!FINISHED.has(task.status.state)) continue;
     submitted.result = resultView(

@@ -198,6 +198,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       const deadline = clock.nowMs() + graceMs;
       // A kept-alive connection can be closed only when it is idle, after its last response.
       while (!closed && clock.nowMs() < deadline) {
+        // A submit becomes a long poll only some time after its commit.
+        for (const context of [...inFlight]) context.abort();
         app.server.closeIdleConnections();
         await Promise.race([done, new Promise<void>((resolve) => clock.after(20, resolve))]);
       }

@@ -56,6 +56,9 @@ export function connectInMemory(
       };
     },
     findLeader: async () => ADDRESS,
+    holdLease() {
+      throw new Error('a test cluster runs only handlers, which cannot be exclusive');
+    },
     markFailed() {},
     addManagers() {},
     summary: () => 'in memory',

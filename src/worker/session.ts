@@ -434,9 +434,6 @@ export class WorkerSession {
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
       this.#options.usage?.run(this.#connection, leader, registered, aborter.signal).catch(crashed),
-      this.#attempts.leases
-        .renew(this.#connection, leader, this.#options.nodeId, aborter.signal)
-        .catch(crashed),
     ]);
     // The session outlives its leader, and must not expire while the worker waits to resume it.
     if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);

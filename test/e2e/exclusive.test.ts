@@ -1,7 +1,7 @@
 /** Exclusive tasks on real processes. Every attempt appends its epoch to a file until it is killed. */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, cpSync, existsSync, readFileSync, rmSync } from 'node:fs';
+import { chmodSync, cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
@@ -14,7 +14,7 @@ import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 // The tests mostly wait for leases to run out.
-t.jobs = 2;
+t.jobs = 3;
 
 const NO_NAMESPACES = spawnSync('unshare', ['--net', 'true']).status !== 0 && 'needs root';
 /** Shorter than that of the tasks, so that plain tasks would overlap. */
@@ -175,6 +175,45 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   await client.cancel('cut');
   await client.waitFor('cut');
 });
+
+t.test(
+  'a lease outlasts a handler that blocks, even across a restart',
+  { timeout: 0 },
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client, local } = cluster;
+    const journal = new Journal(t);
+    const [handlers, blocked] = [
+      join(journal.folder, 'block.mjs'),
+      join(journal.folder, 'blocked'),
+    ];
+    writeFileSync(
+      handlers,
+      `import { execSync } from 'node:child_process';
+     const block = () => void execSync('touch ${blocked}; while [ -e ${blocked} ]; do sleep 0.1; done');
+     export default { block };`,
+    );
+    const args = ['--allow', 'exec,handlers', '--handlers', handlers, '--label', 'kept='];
+    const worker = local.startWorker('blocked', [...args, '--slots', '2']);
+    await worker.ready;
+    const request = toRequest('kept', { type: 'exec', argv: journal.argv });
+    await client.submit({ ...request, leaseDuration: '10s', stopTimeout: 0 });
+    await journal.untilNextAttempt(0);
+    await client.submit({ id: 'block', run: { type: 'handler', name: 'block' } });
+    await waitFor('the block', () => existsSync(blocked));
+    await cluster.killLeader();
+    // A line takes at least 100 ms, so these take longer than the lease.
+    const lines = journal.epochs.length + 105;
+    await cluster.restart(1);
+    await waitFor('lines beyond the lease', () => journal.epochs.length > lines);
+    rmSync(blocked);
+    await client.waitFor('block');
+    t.match(await client.getTask('kept'), { state: 'running', attempt: 1 });
+    t.notMatch(worker.lastLines(20), /not renewed/);
+    await client.cancel('kept');
+    await client.waitFor('kept');
+  },
+);
 
 t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], managerArgs: NODE_LEASE });

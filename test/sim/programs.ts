@@ -48,7 +48,7 @@ export function simulatePrograms(
       };
       const watch = (): void => {
         if (!exclusive.running.has(run)) return;
-        const remainingMs = (resources?.lease?.expiresAt as number) - process.clock.nowMs();
+        const remainingMs = resources?.lease?.remainingMs as number;
         if (remainingMs > 0) scheduler.at(remainingMs / 2 + 1, null, 'watchdog', watch);
         else
           scheduler.at(random.pick([0, KILL_MARGIN_MS - 10]), null, 'SIGKILL', () => {

@@ -9,7 +9,8 @@ import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { RouteName } from '../../protocol/routes.js';
-import type { HeartbeatConfig, ConnectionPort } from './port.js';
+import { SharedLease } from '../shared/lease.js';
+import type { HeartbeatConfig, ConnectionPort, LeaseTerms } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
 import { unreachable } from '../../client/response.js';
 
@@ -29,6 +30,8 @@ export class ConnectionClient implements ConnectionPort {
   readonly #onClose: () => void;
   readonly #receive: (timeoutMs: number) => readonly ConnectionEvent[];
   readonly #pending = new Map<number, ResponseListener>();
+  /** The leases that are not acquired yet, by epoch. */
+  readonly #requestedLeases = new Map<number, { lease: SharedLease; onAcquired(): void }>();
   #leaderWaiters: ((address: string | null) => void)[] = [];
   #target: string | null = null;
   #status = 'no manager was reached yet';
@@ -69,6 +72,13 @@ export class ConnectionClient implements ConnectionPort {
         const listener = this.#pending.get(event.id);
         this.#pending.delete(event.id);
         listener?.onError(event.sent, event.reason);
+        return;
+      }
+      case 'leaseAcquired': {
+        const requested = this.#requestedLeases.get(event.epoch);
+        this.#requestedLeases.delete(event.epoch);
+        // This can arrive within callSync, and a process that is exiting must start nothing.
+        if (requested !== undefined) this.#clock.soon(requested.onAcquired);
         return;
       }
       case 'request':
@@ -116,6 +126,15 @@ export class ConnectionClient implements ConnectionPort {
 
   setHeartbeat(config: HeartbeatConfig | null): void {
     this.#post({ type: 'heartbeat', config });
+  }
+
+  holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease {
+    for (const [epoch, { lease }] of this.#requestedLeases)
+      if (lease.isReleased) this.#requestedLeases.delete(epoch);
+    const lease = new SharedLease(this.#clock);
+    this.#requestedLeases.set(terms.epoch, { lease, onAcquired });
+    this.#post({ type: 'holdLease', terms, memory: lease.memory });
+    return lease;
   }
 
   onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {

@@ -16,6 +16,7 @@ import {
   type ThreadData,
   type Envelope,
   LAST_TICK,
+  sharedClock,
 } from './thread.js';
 
 /** Creates what opens the sockets of one worker. */
@@ -101,7 +102,7 @@ export function hostConnections({ counts, port }: ThreadData, openDialer: OpenDi
         const dialer = openDialer(command.credentials);
         const options = {
           dial: dialer.dial,
-          clock: systemClock,
+          clock: sharedClock,
           random: systemRandom,
           blockedMs,
           emit: (event: ConnectionEvent) => emit(worker, event),

@@ -12,7 +12,10 @@ import type {
   SocketEvents,
 } from '../../protocol/worker-messages.js';
 import { jitter, type Random } from '../../shared/random.js';
-import { CALL_TIMEOUT_MS, type HeartbeatConfig } from './port.js';
+import type { BodyOf, ResponseOf } from '../../protocol/http.js';
+import { SharedLease } from '../shared/lease.js';
+import { LeaseRenewer } from './lease-renewer.js';
+import { CALL_TIMEOUT_MS, type HeartbeatConfig, type LeaseTerms } from './port.js';
 
 /** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =
@@ -35,6 +38,8 @@ export type ConnectionCommand =
   | { readonly type: 'cancel'; readonly address: string; readonly id: number }
   | { readonly type: 'failed'; readonly address: string; readonly status: string }
   | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
+  /** `memory` is that of a SharedLease. */
+  | { readonly type: 'holdLease'; readonly terms: LeaseTerms; readonly memory: BigInt64Array }
   /** Responds to a request from this manager. */
   | { readonly type: 'response'; readonly address: string; readonly response: WorkerResponse }
   | { readonly type: 'close' };
@@ -52,6 +57,7 @@ export type ConnectionEvent =
       readonly sent: boolean;
       readonly reason: string;
     }
+  | { readonly type: 'leaseAcquired'; readonly epoch: number }
   /** A request of a manager. */
   | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
   /** The last status of each manager, and why they permanently reject this worker, if they do. */
@@ -105,10 +111,12 @@ const HELLO_TIMEOUT_MS = 4000;
 /** How long the leader must be unreachable before another manager is used as a relay. */
 const RELAY_DELAY_MS = 1500;
 const MAX_ADDRESSES = 32;
+/** The calls of this thread have ids that the main thread never reaches. */
+const FIRST_OWN_ID = 2 ** 48;
 
 /**
  * The connections of one worker. It keeps one open to each manager, so that it can register at once
- * when a manager becomes the leader. Runs in its own thread, and sends the heartbeats.
+ * when a manager becomes the leader. Runs in its own thread, sends the heartbeats, and renews leases.
  */
 export class ManagerConnections {
   readonly #dial: Dial;
@@ -118,6 +126,9 @@ export class ManagerConnections {
   readonly #blockedMs: () => number;
   readonly #connections = new Map<string, Connection>();
   #heartbeat: { readonly config: HeartbeatConfig; timer: Timer } | null = null;
+  readonly #leases: LeaseRenewer;
+  /** The latest renewal of leases. */
+  #renewal = { id: FIRST_OWN_ID, resolve: (_renewed: readonly number[]): void => {} };
   #target: string | null = null;
   #cluster: ClusterRef | null = null;
   /** The node of the worker. Every manager is told, because each can have requests. */
@@ -137,7 +148,11 @@ export class ManagerConnections {
     this.#dial = options.dial;
     this.#clock = options.clock;
     this.#random = options.random;
-    this.#emit = options.emit;
+    this.#emit = (event) => {
+      if ('id' in event && event.id === this.#renewal.id) this.#renewal.resolve(readRenewed(event));
+      else options.emit(event);
+    };
+    this.#leases = new LeaseRenewer(this.#clock, (...call) => this.#sendRenewal(...call));
     this.#blockedMs = options.blockedMs;
     this.#probeTimer = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
@@ -160,6 +175,11 @@ export class ManagerConnections {
         return;
       case 'heartbeat':
         this.#setHeartbeat(command.config);
+        return;
+      case 'holdLease':
+        this.#leases.add(command.terms, new SharedLease(this.#clock, command.memory), () =>
+          this.#emit({ type: 'leaseAcquired', epoch: command.terms.epoch }),
+        );
         return;
       case 'response': {
         const connection = this.#connections.get(command.address);
@@ -399,6 +419,26 @@ export class ManagerConnections {
     connection.socket.send(text);
   }
 
+  /** A renewal needs no session, so it follows a failover even while the main thread is blocked. */
+  async #sendRenewal(body: BodyOf<'renewLeases'>, timeoutMs: number): Promise<readonly number[]> {
+    if (this.#heartbeat === null) return [];
+    const { nodeId, address } = this.#heartbeat.config;
+    const id = this.#renewal.id + 1;
+    const input = { params: { id: nodeId }, query: {}, body };
+    const text = JSON.stringify({ id, call: 'renewLeases', input });
+    return new Promise((resolve) => {
+      this.#renewal = { id, resolve };
+      this.#send({
+        type: 'send',
+        address: this.#target ?? address,
+        id,
+        text,
+        timeoutMs,
+        stream: false,
+      });
+    });
+  }
+
   #cancel(address: string, id: number): void {
     const connection = this.#connections.get(address);
     const request = connection?.pending.get(id);
@@ -559,6 +599,7 @@ export class ManagerConnections {
   #close(): void {
     this.#closed = true;
     this.#setHeartbeat(null);
+    this.#leases.close();
     this.#probeTimer.cancel();
     this.#relayTimer?.cancel();
     for (const connection of this.#connections.values()) {
@@ -566,6 +607,12 @@ export class ManagerConnections {
       connection.socket?.close();
     }
   }
+}
+
+function readRenewed(event: ConnectionEvent): readonly number[] {
+  if (event.type !== 'text') return [];
+  const { response } = JSON.parse(event.text) as { response?: ResponseOf<'renewLeases'> };
+  return response?.renewed ?? [];
 }
 
 /** The beginning of a response: the id of its call and its kind. */

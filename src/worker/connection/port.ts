@@ -5,6 +5,7 @@ import type { ResponseOf, RequestInput } from '../../protocol/http.js';
 import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { RouteName } from '../../protocol/routes.js';
+import type { SharedLease } from '../shared/lease.js';
 
 /**
  * The port through which a worker reaches the managers. The real one keeps WebSockets open. The
@@ -21,6 +22,11 @@ export interface ConnectionPort extends Transport {
   addManagers(addresses: readonly string[], cluster?: ClusterRef): void;
   /** Starts heartbeats, which continue while the main loop is blocked. null stops them. */
   setHeartbeat(config: HeartbeatConfig | null): void;
+  /**
+   * Acquires the lease of an exclusive attempt, and later calls `onAcquired`. Renews it while there
+   * are heartbeats, also while the main loop is blocked, until it is released.
+   */
+  holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease;
   /** Replaces the token for later connections and certificates. */
   setToken?(token: string): void;
   /** Sets the handler for log requests from managers. It must not reject. */
@@ -56,4 +62,12 @@ export interface HeartbeatConfig {
   readonly intervalMs: number;
   /** The connection to `address` is closed when nothing was received for this long. */
   readonly silenceMs: number;
+}
+
+export interface LeaseTerms {
+  readonly taskId: string;
+  readonly epoch: number;
+  readonly durationMs: number;
+  /** The attempt is told to stop this long before its lease ends. No renewal counts after that. */
+  readonly graceMs: number;
 }

@@ -4,7 +4,7 @@ import {
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
-import { systemClock, type Timer } from '../../shared/clock.js';
+import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
 import type { WorkerCredentials } from './keys.js';
@@ -22,6 +22,15 @@ export const MESSAGE_COUNT = 1;
 /** Monotonic milliseconds that are the same in all threads. They wrap around, so subtract with `| 0`. */
 export const getSharedMs = (): number =>
   Number(BigInt.asIntN(32, process.hrtime.bigint() / 1_000_000n));
+
+/** Shows the same time in all threads, which `performance.now()` does not promise. */
+export const sharedClock: Clock = {
+  ...systemClock,
+  nowMs: () => {
+    const [seconds, nanoseconds] = process.hrtime();
+    return seconds * 1000 + nanoseconds / 1e6;
+  },
+};
 
 export interface ThreadData {
   readonly counts: Int32Array;
@@ -102,7 +111,7 @@ function connect(
   post(state, worker, { type: 'open', credentials });
   const client = new ConnectionClient({
     managers,
-    clock: systemClock,
+    clock: sharedClock,
     post: (command) => post(state, worker, command),
     receive: (timeoutMs) => receive(state, worker, timeoutMs),
     onClose: () => {

@@ -3,17 +3,20 @@
 #
 # Arguments: the deadline; a NAME=VALUE that only the attempt's processes have in their environment;
 # then `program` and the supervisor's PID.STARTTIME, or `container`, its id and the engine's socket.
-# Times are seconds of /proc/uptime, so a command that was delayed cannot prolong the lease.
+# Times are seconds of /proc/uptime, so a renewal that was delayed cannot prolong the lease.
 #
-# A command is a line: a later deadline, `kill`, or `bye` if the attempt has ended.
+# Descriptor 3 is a file in which each renewal stores its deadline twice (shared/lease.ts).
+# A command is a line: `kill`, or `bye` if the attempt has ended.
 # The exit code is 0 once nothing of the attempt runs.
 use strict;
 use IO::Socket::UNIX;
 
 my ($deadline, $marker, $kind, $target, $socket) = @ARGV;
+open my $renewals, '<&=', 3;
+my $must_kill = 0;
 $0 = "quorate-watchdog $target";
 $SIG{PIPE} = 'IGNORE';
-$SIG{$_} = sub { $deadline = 0 } for 'TERM', 'INT', 'HUP';
+$SIG{$_} = sub { $must_kill = 1 } for 'TERM', 'INT', 'HUP';
 
 sub slurp {
   open my $file, '<', $_[0] or return '';
@@ -88,10 +91,18 @@ sub kill_container {
   return 0;
 }
 
+sub remaining {
+  my $now = now();
+  sysseek $renewals, 0, 0;
+  sysread $renewals, my $text, 64;
+  $deadline = $1 if $text =~ /^([\d.]+)\n\1\n/ && $1 > $deadline;
+  return $must_kill ? 0 : $deadline - $now;
+}
+
 my ($commands, $orphaned) = ('', 0);
-syswrite STDOUT, "ready\n" if now() < $deadline;
+syswrite STDOUT, "ready\n" if remaining() > 0;
 for (;;) {
-  my $remaining = $deadline - now();
+  my $remaining = remaining();
   my $read_set = '';
   vec($read_set, 0, 1) = 1 unless $orphaned;
   # The timeout of select does not count the time for which the machine is suspended.
@@ -103,8 +114,7 @@ for (;;) {
   $orphaned = 1 if defined $length && !$length;
   while ($commands =~ s/^(.*)\n//) {
     exit if $1 eq 'bye';
-    if ($1 eq 'kill') { $deadline = 0 }
-    elsif ($deadline && $1 > $deadline) { $deadline = $1 }
+    $must_kill = 1;
   }
 }
 for my $round (1 .. 3600) {

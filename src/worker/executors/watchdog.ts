@@ -1,9 +1,12 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { randomUUID } from 'node:crypto';
+import { closeSync, openSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import type { Clock } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { readScript } from '../shared/assets.js';
-import type { AttemptLease } from '../resources/attempt-resources.js';
+import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.js';
 import { codedFailure, type ExecutionOutcome } from './executor.js';
 
 /** What a watchdog kills: a supervisor by its process key, or a container. */
@@ -13,8 +16,6 @@ export type WatchdogTarget =
 
 /** Tags the processes of an exclusive attempt. */
 export const LEASE_VARIABLE = 'QUORATE_LEASE';
-/** /proc/uptime is rounded down to this. The worker must not see a kill before the lease's end. */
-const UPTIME_RESOLUTION_MS = 10;
 /** The pause before a watchdog that has died is replaced. */
 const RESPAWN_MS = 200;
 
@@ -31,10 +32,12 @@ export const exclusiveUnsupported = (reason: string): ExecutionOutcome =>
 export class Watchdog {
   /** The value of LEASE_VARIABLE for the attempt. */
   readonly marker: string;
-  readonly #lease: AttemptLease;
+  readonly #lease: SharedLease;
   readonly #clock: Clock;
   #target: WatchdogTarget | null = null;
   #child: ChildProcess | null = null;
+  /** The descriptor of the file through which renewals reach the watchdog. */
+  #deadlineFile: number | null = null;
   #isKilling = false;
   #isDone = false;
   #onDone: () => void = () => {};
@@ -42,7 +45,7 @@ export class Watchdog {
     this.#onDone = resolve;
   });
 
-  constructor({ epoch }: Assignment, lease: AttemptLease, clock: Clock) {
+  constructor({ epoch }: Assignment, lease: SharedLease, clock: Clock) {
     // Workers of other clusters can have the same epoch on this machine.
     this.marker = `${epoch}.${process.pid}.${clock.wallMs()}`;
     this.#lease = lease;
@@ -53,8 +56,9 @@ export class Watchdog {
   async start(target: WatchdogTarget): Promise<string | null> {
     this.#target = target;
     try {
+      this.#deadlineFile = openDeadlineFile();
+      this.#lease.attach(this.#deadlineFile);
       const child = this.#spawn(target);
-      this.#lease.onRenewed = () => this.#update();
       await new Promise((resolve, reject) => {
         child.once('error', reject).once('close', () => reject(new Error('its watchdog ended')));
         child.stdout?.once('data', resolve);
@@ -79,7 +83,16 @@ export class Watchdog {
     this.#isDone = true;
     this.#child?.stdin?.end('bye\n');
     this.#child = null;
+    this.#closeDeadlineFile();
     this.#onDone();
+  }
+
+  #closeDeadlineFile(): void {
+    if (this.#deadlineFile === null) return;
+    if (this.#lease.detach(this.#deadlineFile)) {
+      closeSync(this.#deadlineFile);
+      this.#deadlineFile = null;
+    } else this.#clock.after(1, () => this.#closeDeadlineFile());
   }
 
   /** Also replaces a watchdog that was killed. */
@@ -87,27 +100,21 @@ export class Watchdog {
     if (this.#isDone || this.#target === null) return;
     try {
       const { stdin } = this.#child ?? this.#spawn(this.#target);
-      stdin?.write(`${this.#isKilling ? 'kill' : this.#deadline()}\n`);
+      if (this.#isKilling) stdin?.write('kill\n');
     } catch {
-      // The system is out of processes or descriptors. A running watchdog keeps its last deadline;
-      // without one, the worker's own timer stops the attempt.
+      // The system is out of processes or descriptors. Meanwhile only the worker's own timer stops
+      // the attempt.
+      this.#clock.after(RESPAWN_MS, () => this.#update());
     }
-  }
-
-  /** The uptime is read first, so a pause between the two clocks can only shorten the lease. */
-  #deadline(): string {
-    const uptimeS = Number.parseFloat(readFileSync('/proc/uptime', 'latin1'));
-    const remainingMs = this.#lease.expiresAt - this.#clock.nowMs() + 2 * UPTIME_RESOLUTION_MS;
-    return (uptimeS + remainingMs / 1000).toFixed(3);
   }
 
   #spawn(target: WatchdogTarget): ChildProcess {
     script ??= readScript('executors/watchdog.pl');
-    const args = [this.#deadline(), `${LEASE_VARIABLE}=${this.marker}`, ...target];
+    const args = [this.#lease.formatDeadline(), `${LEASE_VARIABLE}=${this.marker}`, ...target];
     // In its own session: what stops or kills the worker's process group must not reach it.
     const child = spawn('perl', ['-e', script, '--', ...args], {
       detached: true,
-      stdio: ['pipe', 'pipe', 'ignore'],
+      stdio: ['pipe', 'pipe', 'ignore', this.#deadlineFile],
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
     });
     this.#child = child;
@@ -121,5 +128,22 @@ export class Watchdog {
     for (const handle of [child, child.stdin, child.stdout])
       (handle as { unref?(): void } | null)?.unref?.();
     return child;
+  }
+}
+
+/** Opens a file without a name, if possible in memory, where no busy disk can delay a renewal. */
+function openDeadlineFile(directory = '/dev/shm'): number {
+  const path = join(directory, `quorate-lease-${randomUUID()}`);
+  let file: number | undefined;
+  try {
+    file = openSync(path, 'wx+', 0o600);
+    rmSync(path);
+    // Later writes need no free space.
+    writeFileSync(file, Buffer.alloc(DEADLINE_FILE_BYTES));
+    return file;
+  } catch (error) {
+    if (file !== undefined) closeSync(file);
+    if (directory === tmpdir()) throw error;
+    return openDeadlineFile(tmpdir());
   }
 }

@@ -1,15 +1,8 @@
-import type { MonotonicTime } from '../../model/time.js';
 import { fillReferences } from '../../model/parameters.js';
 import type { RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
 import { toVolumeVariable, type VolumeUse } from '../../model/volume.js';
-
-/** The executor must see to it that nothing of the attempt runs after `expiresAt`. */
-export interface AttemptLease {
-  readonly expiresAt: MonotonicTime;
-  /** Set by the executor. Called when `expiresAt` has moved. */
-  onRenewed: () => void;
-}
+import type { SharedLease } from '../shared/lease.js';
 
 /** A port of an instance. It listens on `port`, and others reach it at `hostPort`. */
 export interface PortBinding {
@@ -43,8 +36,8 @@ export interface AttemptResources {
   readonly files?: ReadonlyMap<string, string>;
   /** `path` is the directory on this machine, and `localName` its name in its application. */
   readonly volumes?: readonly (VolumeUse & { readonly path: string; readonly localName: string })[];
-  /** Only for an exclusive attempt. */
-  readonly lease?: AttemptLease;
+  /** Only for an exclusive attempt. The executor must see to it that nothing runs after its end. */
+  readonly lease?: SharedLease;
   /** Only for an instance of a service. */
   readonly instance?: InstanceResources;
   /** Set if this program is the health check of an attempt, and runs beside it. */

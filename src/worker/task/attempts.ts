@@ -18,7 +18,7 @@ import {
   stoppedOutcome,
 } from '../executors/executor.js';
 import { NO_DEVICES } from '../../model/model.js';
-import { Lease, Leases } from './leases.js';
+import { Lease } from './leases.js';
 import { RateGuard } from './rate-guard.js';
 import type { Devices } from '../resources/devices.js';
 import type { WorkerEmitter } from './events.js';
@@ -77,7 +77,6 @@ export class Attempts {
   });
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
-  readonly leases: Leases;
   readonly resultCache: ResultCache;
   readonly #options: AttemptsOptions;
   readonly #outbox: Outbox;
@@ -103,7 +102,6 @@ export class Attempts {
   #maxDelayMs = Number.POSITIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
-    this.leases = new Leases(options.clock);
     this.resultCache = options.resultCache;
     this.#options = options;
     this.#outbox = options.outbox;
@@ -343,13 +341,14 @@ export class Attempts {
       this.#launchWithDevices(attempt);
       return;
     }
-    const lease = new Lease(assignment, assignment.leaseDuration, this.#clock, {
+    const lease = new Lease(assignment, assignment.leaseDuration, {
+      connection: this.#options.resultSource().connection,
+      clock: this.#clock,
       onAcquired: () => this.#launchWithDevices(attempt),
       onExpiring: (graceMs) => this.#onLeaseExpiring(attempt, graceMs),
     });
     attempt.lease = lease;
-    attempt.resources = { ...NO_ATTEMPT_RESOURCES, lease };
-    this.leases.add(lease);
+    attempt.resources = { ...NO_ATTEMPT_RESOURCES, lease: lease.shared };
   }
 
   /** To the task's code this is a shutdown, so work that it completes meanwhile counts. */
@@ -370,7 +369,7 @@ export class Attempts {
   #remove({ assignment, lease, history }: Attempt): void {
     history?.close();
     this.#byEpoch.delete(assignment.epoch);
-    if (lease !== null) this.leases.remove(lease);
+    lease?.close();
   }
 
   #launchWithDevices(attempt: Attempt): void {

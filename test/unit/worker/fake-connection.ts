@@ -55,6 +55,9 @@ export function createFakeConnection(
       managers.target = leader;
     },
     addManagers: (more) => managers.learn(more),
+    holdLease: () => {
+      throw new Error('no attempt of these tests is exclusive');
+    },
     setHeartbeat: (to) => {
       heartbeat?.timer.cancel();
       heartbeat = to === null ? null : { to, timer: clock.after(to.intervalMs, beat) };

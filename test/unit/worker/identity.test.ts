@@ -54,6 +54,9 @@ t.test('a worker registers with the boot id', NEEDS_LINUX, async (t) => {
   const incarnation = await new Promise<string>((resolve) => {
     const connection = {
       findLeader: async () => 'http://a:1',
+      holdLease: () => {
+        throw new Error('no attempt of these tests is exclusive');
+      },
       setHeartbeat: () => {},
       call: (_address: string, _route: string, { body }: { body: { incarnation: string } }) =>
         new Promise(() => resolve(body.incarnation)),

@@ -1,0 +1,80 @@
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { MonotonicTime } from '../../model/time.js';
+import type { BodyOf } from '../../protocol/http.js';
+import type { SharedLease } from '../shared/lease.js';
+import type { LeaseTerms } from './port.js';
+
+/** The renewal interval, as a share of a lease. */
+const RENEW_SHARE = 1 / 5;
+/** The share of a lease after which an unanswered renewal is repeated. */
+const TIMEOUT_SHARE = 2 / 5;
+/** The pause after a renewal that failed or was refused. */
+const RETRY_MS = 200;
+
+/** Asks the leader. Resolves to the epochs that it has renewed, which are none after an error. */
+type SendRenewal = (body: BodyOf<'renewLeases'>, timeoutMs: number) => Promise<readonly number[]>;
+
+interface HeldLease extends LeaseTerms {
+  readonly shared: SharedLease;
+  /** null once the lease is acquired. */
+  onAcquired: (() => void) | null;
+  renewAt: MonotonicTime;
+}
+
+/** Renews the leases of a worker's exclusive attempts, all with one request. */
+export class LeaseRenewer {
+  readonly #clock: Clock;
+  readonly #send: SendRenewal;
+  #leases: HeldLease[] = [];
+  #timer: Timer | null = null;
+  #isSending = false;
+
+  constructor(clock: Clock, send: SendRenewal) {
+    this.#clock = clock;
+    this.#send = send;
+  }
+
+  /** Acquires the lease, and renews it until it is released or about to expire. */
+  add(terms: LeaseTerms, shared: SharedLease, onAcquired: () => void): void {
+    this.#leases.push({ ...terms, shared, onAcquired, renewAt: Number.NEGATIVE_INFINITY });
+    if (!this.#isSending) void this.#renew();
+  }
+
+  close(): void {
+    this.#leases = [];
+    this.#timer?.cancel();
+  }
+
+  async #renew(): Promise<void> {
+    this.#timer?.cancel();
+    const leases = this.#leases.filter(isRenewable);
+    this.#leases = [...leases];
+    if (leases.length === 0) return;
+    const sentAt = this.#clock.nowMs();
+    const attempts = leases.map(({ taskId, epoch }) => ({ taskId, epoch }));
+    const timeoutMs = smallest(leases, ({ durationMs }) => durationMs * TIMEOUT_SHARE);
+    this.#isSending = true;
+    const renewed = new Set(await this.#send({ attempts }, timeoutMs));
+    this.#isSending = false;
+    if (this.#leases.length === 0) return;
+    const nowMs = this.#clock.nowMs();
+    for (const lease of leases) {
+      const expiresAt = sentAt + lease.durationMs;
+      if (renewed.has(lease.epoch) && isRenewable(lease) && expiresAt - nowMs > lease.graceMs) {
+        lease.shared.extend(expiresAt);
+        lease.renewAt = sentAt + lease.durationMs * RENEW_SHARE;
+        lease.onAcquired?.();
+        lease.onAcquired = null;
+      } else lease.renewAt = nowMs + RETRY_MS;
+    }
+    const waitMs = smallest(this.#leases, ({ renewAt }) => Math.max(0, renewAt - nowMs));
+    this.#timer = this.#clock.after(Math.ceil(waitMs), () => void this.#renew());
+  }
+}
+
+/** A renewal can be read after a freeze, when the watchdog may already have killed the attempt. */
+const isRenewable = ({ shared, onAcquired, graceMs }: HeldLease): boolean =>
+  !shared.isReleased && (onAcquired !== null || shared.remainingMs > graceMs);
+
+const smallest = (leases: readonly HeldLease[], measure: (lease: HeldLease) => number): number =>
+  leases.reduce((least, lease) => Math.min(least, measure(lease)), Number.POSITIVE_INFINITY);

@@ -216,8 +216,6 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
   const cgroup = { version: 2, mount: directory, directory } as const;
   const setKills = (count: number) =>
     writeFileSync(join(directory, 'memory.events'), `oom_kill ${count}\n`);
-  t.equal(SharedMemoryLimit.open(cgroup), null);
-  writeFileSync(join(directory, 'memory.max'), '1000000');
   setKills(1);
   const limit = SharedMemoryLimit.open(cgroup) as SharedMemoryLimit;
   const [victim, bystander] = [limit.create(), limit.create()];
@@ -228,6 +226,12 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
   t.equal(bystander.outOfMemory(false), null);
   setKills(3);
   t.equal(bystander.outOfMemory(false), 'node', 'it was running alone');
+  bystander.remove();
+  const [pipeline, killed] = [limit.create(), limit.create()];
+  setKills(5);
+  t.equal(killed.outOfMemory(true), 'node');
+  t.equal(pipeline.outOfMemory(false), 'possibly', 'one of two kills is not explained');
+  t.equal(limit.create().outOfMemory(false), null, 'it began afterwards');
 });
 
 t.test('the reserve is 384 MiB plus 5 %, and at most half', async (t) => {

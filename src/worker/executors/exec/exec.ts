@@ -489,6 +489,12 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       );
     if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
     if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
+    if (exhausted === 'possibly')
+      return codedFailure(
+        'outOfMemory',
+        `the node ran out of memory, and the kernel killed a process that may have been one of this task (${cause}): a worker needs control groups to tell`,
+        fields,
+      );
     return succeedWith(readValueFile(program.scratch, program.user?.uid), fields);
   }
 

@@ -34,9 +34,10 @@ export interface AttemptCgroup {
   readonly directories: readonly string[];
   /**
    * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else
-   * null. `killed` says whether the program ended by SIGKILL. Must be called before `remove`.
+   * null. `killed` says whether the program ended by SIGKILL. Call it once, before `remove`.
+   * With `possibly`, a process was killed that may have been one of this attempt.
    */
-  outOfMemory(killed: boolean): 'task' | 'node' | null;
+  outOfMemory(killed: boolean): 'task' | 'node' | 'possibly' | null;
   /** Call it when the last process is gone, or soon will be. */
   remove(): void;
 }

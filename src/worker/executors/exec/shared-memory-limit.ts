@@ -1,28 +1,27 @@
-import {
-  countOomKills,
-  readLimit,
-  findOwnCgroup,
-  type CgroupPath,
-} from '../../resources/cgroups.js';
+import { countOomKills, findOwnCgroup, type CgroupPath } from '../../resources/cgroups.js';
 import type { AttemptCgroup } from './limits.js';
 
+/** Kills that were counted while the same attempts ran. */
+interface Kills {
+  /** How many of them no attempt has accounted for by ending with SIGKILL. */
+  unexplained: number;
+  readonly hasOneSuspect: boolean;
+}
+
 /**
- * Detects out-of-memory kills for a worker that cannot create control groups, but has a memory
- * limit itself, as in a container. The kernel counts kills only for the whole container. So a kill
- * is attributed to an attempt that finished by SIGKILL, or that was running alone at the time.
+ * Detects out-of-memory kills for a worker that cannot create control groups. The kernel counts
+ * them only for the worker's whole container or unit. So a kill is attributed to an attempt that
+ * ended by SIGKILL, or that was running alone. Until then, it may have hit any that was running.
  */
 export class SharedMemoryLimit {
   readonly #cgroup: CgroupPath;
-  readonly #running = new Set<{ possible: boolean; certain: boolean }>();
-  #kills = 0;
+  /** For each running attempt, the kills since its start. */
+  readonly #running = new Set<Kills[]>();
+  #count = 0;
 
-  /** Returns null if the worker's own control group has no memory limit. */
+  /** The group needs no limit of its own: it also counts kills at that of a parent or the machine. */
   static open(cgroup = findOwnCgroup('memory')): SharedMemoryLimit | null {
-    // Version 1 shows a huge number for no limit.
-    return cgroup !== null &&
-      Number.isSafeInteger(readLimit('memory', cgroup.version, cgroup.directory))
-      ? new SharedMemoryLimit(cgroup)
-      : null;
+    return cgroup === null ? null : new SharedMemoryLimit(cgroup);
   }
 
   private constructor(cgroup: CgroupPath) {
@@ -30,29 +29,30 @@ export class SharedMemoryLimit {
   }
 
   create(): AttemptCgroup {
-    this.#attributeKills();
-    const victim = { possible: false, certain: false };
-    this.#running.add(victim);
+    this.#countKills();
+    const seen: Kills[] = [];
+    this.#running.add(seen);
     return {
       directories: [],
       outOfMemory: (killed) => {
-        this.#attributeKills();
-        return victim.certain || (victim.possible && killed) ? 'node' : null;
+        this.#countKills();
+        const open = seen.findLast(({ unexplained }) => unexplained > 0);
+        if (killed && open !== undefined) open.unexplained--;
+        if (seen.some(({ hasOneSuspect }) => killed || hasOneSuspect)) return 'node';
+        return open === undefined ? null : 'possibly';
       },
       remove: () => {
-        this.#attributeKills();
-        this.#running.delete(victim);
+        this.#countKills();
+        this.#running.delete(seen);
       },
     };
   }
 
-  #attributeKills(): void {
-    const kills = countOomKills(this.#cgroup.version, this.#cgroup.directory);
-    if (kills <= this.#kills) return;
-    this.#kills = kills;
-    for (const victim of this.#running) {
-      victim.possible = true;
-      victim.certain ||= this.#running.size === 1;
-    }
+  #countKills(): void {
+    const count = countOomKills(this.#cgroup.version, this.#cgroup.directory);
+    if (count <= this.#count) return;
+    const kills = { unexplained: count - this.#count, hasOneSuspect: this.#running.size === 1 };
+    this.#count = count;
+    for (const seen of this.#running) seen.push(kills);
   }
 }

@@ -1,7 +1,16 @@
 /** Exclusive tasks on real processes. Every attempt appends its epoch to a file until it is killed. */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { chmodSync, cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
@@ -10,6 +19,7 @@ import type { Child } from '../../src/cli/lib/children.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { Links } from '../chaos/links.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import { packageRoot } from '../package-root.js';
 import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
@@ -301,6 +311,43 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     await client.submit({ ...toRequest('group', run), maxAttempts: 1 });
     t.match((await client.waitFor('group')).result?.error, /^exclusiveUnsupported/);
   });
+});
+
+const NEEDS_ENGINE = { timeout: 0, skip: PrivateEngine.missing() ?? false };
+t.test('a container ends when systemd kills the processes of its unit', NEEDS_ENGINE, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
+  const runtime = temporary(t);
+  for (const id of ['worker', 'agent']) {
+    const unit = readFileSync(join(packageRoot(), `deploy/systemd/quorate-${id}.service`), 'utf8');
+    const getSetting = (name: string) => unit.split(`\n${name}=`)[1]?.split('\n')[0] ?? '';
+    const directory = join(runtime, getSetting('RuntimeDirectory'));
+    mkdirSync(directory);
+    process.env['RUNTIME_DIRECTORY'] = directory;
+    const args = ['--allow', 'container', '--docker-host', engine.socket, '--label', `${id}=`];
+    const worker = local.startWorker(id, args);
+    delete process.env['RUNTIME_DIRECTORY'];
+    const request = (...command: string[]): TaskRequest => ({
+      ...toRequest(id, { type: 'container', image: IMAGE, network: 'none', command }),
+      leaseDuration: '10m',
+    });
+    await client.waitFor((await client.submit({ ...request('id'), id: `${id}-short` })).id);
+    await waitFor('no script of a finished attempt', () => readdirSync(directory).length === 0);
+    await client.submit(request('sleep', '999'));
+    await waitFor('the container', () => engine.docker('ps', '-q') !== '');
+
+    const helpers = childrenOf(worker.pid, 'quorate-');
+    await local.kill(worker);
+    spawnSync('sh', ['-c', `kill -KILL ${helpers.join(' ')}`]);
+    t.not(engine.docker('ps', '-q'), '');
+    const command = getSetting('ExecStopPost')
+      .slice(1)
+      .replace('%t', runtime)
+      .replaceAll('$$', '$');
+    await once(spawn('sh', ['-c', command], { stdio: 'ignore' }), 'exit');
+    t.equal(engine.docker('ps', '-q'), '', id);
+  }
 });
 
 function childrenOf(pid: number, name: string): number[] {

@@ -1,8 +1,8 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
-import { closeSync, openSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, openSync, rmSync, unlink, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import type { Clock } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { readScript } from '../shared/assets.js';
@@ -21,6 +21,10 @@ const RESPAWN_MS = 200;
 
 /** Read once, because an upgrade replaces the file under a running worker. */
 let script: string | undefined;
+function getScript(): string {
+  script ??= readScript('executors/watchdog.pl');
+  return script;
+}
 
 export const exclusiveUnsupported = (reason: string): ExecutionOutcome =>
   codedFailure(
@@ -38,6 +42,8 @@ export class Watchdog {
   #child: ChildProcess | null = null;
   /** The descriptor of the file through which renewals reach the watchdog. */
   #deadlineFile: number | null = null;
+  /** See `writeStopScript`. */
+  #stopScript: string | null = null;
   #isKilling = false;
   #isDone = false;
   #onDone: () => void = () => {};
@@ -58,6 +64,8 @@ export class Watchdog {
     try {
       this.#deadlineFile = openDeadlineFile();
       this.#lease.attach(this.#deadlineFile);
+      if (target[0] === 'container')
+        this.#stopScript = writeStopScript([this.#variable, ...target]);
       const child = this.#spawn(target);
       await new Promise((resolve, reject) => {
         child.once('error', reject).once('close', () => reject(new Error('its watchdog ended')));
@@ -84,7 +92,12 @@ export class Watchdog {
     this.#child?.stdin?.end('bye\n');
     this.#child = null;
     this.#closeDeadlineFile();
+    if (this.#stopScript !== null) unlink(this.#stopScript, () => {});
     this.#onDone();
+  }
+
+  get #variable(): string {
+    return `${LEASE_VARIABLE}=${this.marker}`;
   }
 
   #closeDeadlineFile(): void {
@@ -109,10 +122,9 @@ export class Watchdog {
   }
 
   #spawn(target: WatchdogTarget): ChildProcess {
-    script ??= readScript('executors/watchdog.pl');
-    const args = [this.#lease.formatDeadline(), `${LEASE_VARIABLE}=${this.marker}`, ...target];
+    const args = [this.#lease.formatDeadline(), this.#variable, ...target];
     // In its own session: what stops or kills the worker's process group must not reach it.
-    const child = spawn('perl', ['-e', script, '--', ...args], {
+    const child = spawn('perl', ['-e', getScript(), '--', ...args], {
       detached: true,
       stdio: ['pipe', 'pipe', 'ignore', this.#deadlineFile],
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
@@ -146,4 +158,20 @@ function openDeadlineFile(directory = '/dev/shm'): number {
     if (directory === tmpdir()) throw error;
     return openDeadlineFile(tmpdir());
   }
+}
+
+/**
+ * After a crash, systemd kills the watchdogs with the rest of the unit, but not the containers. So
+ * ExecStopPost runs this copy of a watchdog, whose deadline has passed (deploy/systemd). Returns its
+ * path, or null if no unit has provided a directory for it.
+ */
+function writeStopScript(args: readonly string[]): string | null {
+  const directory = process.env['RUNTIME_DIRECTORY']
+    ?.split(':')
+    .find((each) => basename(each).startsWith('quorate-'));
+  if (directory === undefined) return null;
+  const path = join(directory, `${randomUUID()}.pl`);
+  const quoted = args.map((text) => `'${text.replace(/['\\]/g, '\\$&')}'`);
+  writeFileSync(path, `@ARGV = (0, ${quoted.join(', ')});\n${getScript()}`, { mode: 0o600 });
+  return path;
 }

@@ -203,7 +203,16 @@ t.test(
      const block = () => void execSync('touch ${blocked}; while [ -e ${blocked} ]; do sleep 0.1; done');
      export default { block };`,
     );
-    const args = ['--allow', 'exec,handlers', '--handlers', handlers, '--label', 'kept='];
+    const args = [
+      '--allow',
+      'exec',
+      '--allow',
+      'handlers',
+      '--handlers',
+      handlers,
+      '--label',
+      'kept=',
+    ];
     const worker = local.startWorker('blocked', [...args, '--slots', '2']);
     await worker.ready;
     const request = toRequest('kept', { type: 'exec', argv: journal.argv });

@@ -234,6 +234,18 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
   t.equal(limit.create().outOfMemory(false), null, 'it began afterwards');
 });
 
+t.test('a pipeline does not succeed after a kill that nothing explains', async (t) => {
+  const directory = folder(t);
+  const limits = SharedMemoryLimit.open({ version: 2, mount: directory, directory });
+  const start = await shell(t, { limits });
+  limits?.create();
+  t.match(await start?.(`echo oom_kill 1 > ${directory}/memory.events | cat`).done, {
+    state: 'failed',
+    result: { error: /^outOfMemory: .* may have been one of this task/ },
+  });
+  t.match(await start?.('true').done, { state: 'succeeded' });
+});
+
 t.test('the reserve is 384 MiB plus 5 %, and at most half', async (t) => {
   t.strictSame([512, 2000, 100_000].map(allocatableMiB), [256, 1516, 94_616]);
 });

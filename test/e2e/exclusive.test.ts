@@ -206,8 +206,7 @@ t.test(
     const args = [
       '--allow',
       'exec',
-      '--allow',
-      'handlers',
+
       '--handlers',
       handlers,
       '--label',

@@ -33,9 +33,6 @@ const service = (node: NetworkNode, command: string[], rest: object = {}) => ({
   ...{ shutdownDelay: 0, update: { minHealthyTime: 0 }, ...rest },
 });
 
-/** docs/guides/networks.md lists these. */
-const podmanGap = (text: string) => ({ skip: ENGINE === 'podman' && `Podman ${text}` });
-
 async function checkNetworks(t: Test): Promise<void> {
   const { cluster, nodes, startWorker, apply } = await startNetworkCluster(t, 2);
   const { client } = cluster;
@@ -123,8 +120,9 @@ async function checkNetworks(t: Test): Promise<void> {
     await applyFile('shop', { cache: cache(here) });
     await untilAnswer('cache:6379', `cache on ${here.name}`);
     t.equal(await findContainer('shop.app'), shop);
-    await t.test('other applications reach it', podmanGap('blocks listed ports too'), async (t) => {
+    await t.test('other applications reach it', async (t) => {
       t.equal(askFrom(blog, `${here.address}:6379`), `cache on ${here.name}`);
+      t.match(await runJob(here, { command: ask(`${here.address}:6379`) }), { exitCode: 0 });
     });
     await waitFor('the removal of the unused network', () => listNetworks(there).length === 0);
     t.equal(listNetworks(here).length, 2);
@@ -149,6 +147,34 @@ async function checkNetworks(t: Test): Promise<void> {
     },
   );
 
+  await t.test('a name leads only to healthy instances, if there are any', async (t) => {
+    const healthCheck = { command: ['sh', '-c', '[ -e /dev/shm/ready ]'], interval: '300ms' };
+    const update = { maxSurge: 1, minHealthyTime: 0 };
+    const release = async (text: string) => {
+      const list = () => engine.docker('ps', '-q').split('\n');
+      const before = list();
+      const api = service(here, serve(8000, text), { healthCheck, update });
+      const applied = applyFile('shop', { api });
+      const id = await waitFor('its container', () => list().find((id) => !before.includes(id)));
+      await waitFor('its port', () => askFrom(id, 'localhost:8000').startsWith(text));
+      const finish = (): Promise<void> => {
+        engine.docker('exec', id, 'sh', '-c', ': > /dev/shm/ready');
+        return applied;
+      };
+      return { id, finish };
+    };
+    const countAddresses = (id: string): string =>
+      engine.docker('exec', id, ...PERL, '@found = gethostbyname "api"; print @found - 4');
+    const first = await release('one');
+    t.equal(askFrom(shop, 'api:8000'), `one on ${here.name}`, 'none is healthy');
+    await first.finish();
+    const second = await release('two');
+    t.same([countAddresses(shop), askFrom(shop, 'api:8000')], ['1', `one on ${here.name}`]);
+    t.equal(countAddresses(second.id), '2', 'it finds itself');
+    await second.finish();
+    await untilAnswer('api:8000', `two on ${here.name}`);
+  });
+
   await t.test('an engine without a free subnet says so', async (t) => {
     // An engine takes no subnet that overlaps one of its networks, or a route.
     const pools =
@@ -164,14 +190,15 @@ async function checkNetworks(t: Test): Promise<void> {
     there.engine.docker('network', 'rm', ...taken);
   });
 
-  const { skip } = podmanGap('does not show whether its firewall is on');
-  await t.test('a worker reports an engine without a firewall', { skip }, async (t) => {
+  await t.test('a worker reports an engine without a firewall', async (t) => {
     await there.stopWorker('SIGKILL');
     await there.engine.end('SIGTERM');
     there.engine.hasFirewall = false;
+    there.engine.podmanFirewall = 'none';
     await there.engine.begin();
     await startWorker(there);
     await applyFile('docs', { web: service(there, ['sleep', '999']) });
+    await waitFor('the alert', async () => (await listAlerted()).length > 0);
     t.same(await listAlerted(), [there.name]);
   });
 }

@@ -13,7 +13,7 @@ export function findPodman(): string | null {
  * Writes the configuration of a Podman that keeps its data in `folder`. Returns the command that
  * serves its API, which must run in a mount namespace of its own.
  */
-export function configurePodman(folder: string, socket: string): string[] {
+export function configurePodman(folder: string, socket: string, firewall: string): string[] {
   const podman = findPodman() as string;
   const prefix = dirname(dirname(podman));
   const at = (name: string): string => join(folder, name);
@@ -24,7 +24,7 @@ init_path = "/usr/bin/docker-init"
 default_ulimits = []
 [network]
 network_config_dir = "${at('networks')}"
-firewall_driver = "iptables"
+firewall_driver = "${firewall}"
 [engine]
 cgroup_manager = "cgroupfs"
 events_logger = "file"

@@ -69,6 +69,8 @@ export class PrivateEngine {
   readonly #hasBridge: boolean;
   /** Whether the next `begin` lets Docker write iptables rules, which stay in its namespace. */
   hasFirewall = false;
+  /** Podman's `firewall_driver` at the next `begin`. */
+  podmanFirewall = process.env['TEST_FIREWALL'] ?? 'iptables';
   /** The process that waits for the end of stdin, as the namespace numbers it. */
   #keeperPid = '';
 
@@ -135,7 +137,7 @@ export class PrivateEngine {
     const daemon =
       this.kind === 'docker'
         ? ['dockerd', ...places, ...alone]
-        : configurePodman(this.folder, this.socket);
+        : configurePodman(this.folder, this.socket, this.podmanFirewall);
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
     const responses = (): Promise<boolean> =>
       run('docker', ['version'], { env: this.env }).then(

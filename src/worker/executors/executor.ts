@@ -94,6 +94,8 @@ export interface StartedContainer {
   readonly exec: CommandRunner;
   /** Its IP address in its network, or null if it has none. */
   readonly address: string | null;
+  /** Tells its network whether the host name of its service should lead to it. */
+  setHealthy?(isHealthy: boolean): void;
   /** null if the image has no digest from its repository. */
   readonly imageDigest: string | null;
   readonly imageVolumes?: readonly string[];

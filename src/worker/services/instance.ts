@@ -250,6 +250,7 @@ export class InstanceAttempt implements RunningAttempt {
       this.#imageDigest ??= container?.imageDigest ?? null;
       this.#imageVolumes = container?.imageVolumes;
       if (signal.aborted) return;
+      signal.addEventListener('abort', () => container?.setHealthy?.(false));
       // An adopted instance stays as it is listed until its checks have a verdict.
       if (!isAdopted) this.#setHealth('starting', null);
       const isRecovery = this.#wasListed && resources.instance?.isRestart === true;
@@ -266,7 +267,10 @@ export class InstanceAttempt implements RunningAttempt {
           typeof port === 'number'
             ? getPrivateEndpoint(container, port)
             : getCheckEndpoint(resources.instance as InstanceResources, port),
-        report: (health, message) => this.#setHealth(health, message),
+        report: (health, message) => {
+          container?.setHealthy?.(health === 'healthy');
+          this.#setHealth(health, message);
+        },
       });
     };
     const onWaiting = (reason: string): void => {

@@ -365,14 +365,17 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #reportStart(id: string): Promise<void> {
-    const { docker } = this.#context;
+    const { docker, network } = this.#context;
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
     const { Image, NetworkSettings } = await docker.inspect(id);
     const image = await docker.inspectImage(Image);
+    const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
+    if (address !== null) await network?.onStarted();
     onStarted({
       exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
-      address: Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null,
+      address,
+      setHealthy: (isHealthy) => network?.setHealthy(isHealthy ? address : null),
       imageDigest: findDigest(this.#run.image, image),
       imageVolumes: listImageVolumes(image),
       healthCheck: findHealthCheck(image),

@@ -6,6 +6,8 @@ import { join } from 'node:path';
 import { type ApplicationHosts, type HostEntry, isLoopbackHost } from '../../../model/addresses.js';
 
 const LOCAL_LINES = '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n';
+/** The lines after this one come from the worker, not from the leader. */
+const HEALTHY_HEADING = '# Healthy instances on this node\n';
 
 export interface HostsFilesOptions {
   /** Where the files are kept across restarts of the worker, or null for a temporary directory. */
@@ -14,8 +16,9 @@ export interface HostsFilesOptions {
 }
 
 /**
- * One file for each application, which its containers mount as /etc/hosts. It has the names that the
- * engine does not know: services on other nodes, and programs. Writes must not overlap.
+ * The files that containers mount as /etc/hosts: one for each service of an application, and one for
+ * its other tasks. They have what the engine does not know: services on other nodes, programs, and
+ * which instances are healthy. Writes must not overlap.
  */
 export class HostsFiles {
   readonly #options: HostsFilesOptions;
@@ -34,19 +37,25 @@ export class HostsFiles {
   }
 
   /** Creates or updates the file, and returns its path. Without known entries, it keeps its own. */
-  async write(application: string): Promise<string> {
+  async write(
+    application: string,
+    service: string | null,
+    healthy: readonly Pick<HostEntry, 'name' | 'host'>[],
+  ): Promise<string> {
     const directory = this.#options.hostsDir ?? this.#openTemporary();
-    const path = join(directory, application);
+    const path = join(directory, `${application}@${service ?? ''}`);
     const entries = this.#entries.get(application);
-    if (entries === undefined && existsSync(path)) return path;
     await mkdir(directory, { recursive: true });
     const file = await open(path, constants.O_RDWR | constants.O_CREAT);
     try {
       const before = await file.readFile('utf8');
+      const [known = ''] = before.split(HEALTHY_HEADING);
       const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
-      const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, before)));
+      const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
+      const head = remote === undefined && known !== '' ? [known] : [LOCAL_LINES, ...lines];
+      const tail = healthy.map(({ name, host }) => `${host} ${name}\n`);
       // A mount would not follow a rename, and after a truncation a reader could find no names.
-      const text = [LOCAL_LINES, ...lines].join('').padEnd(before.length, '\n');
+      const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
       if (text === before) return path;
       await file.chmod(0o644);
       await file.write(text, 0);
@@ -61,8 +70,9 @@ export class HostsFiles {
     const directory = this.#options.hostsDir ?? this.#temporary;
     if (directory === null || !existsSync(directory)) return;
     const names = await readdir(directory);
-    for (const name of names) if (!isUsed(name)) await rm(join(directory, name), { force: true });
-    if (this.#temporary === null || names.some(isUsed)) return;
+    const isKept = (name: string): boolean => isUsed(name.replace(/@.*/, ''));
+    for (const name of names) if (!isKept(name)) await rm(join(directory, name), { force: true });
+    if (this.#temporary === null || names.some(isKept)) return;
     this.#temporary = null;
     await rm(directory, { recursive: true, force: true });
   }

@@ -3,6 +3,7 @@ import type { ApplicationHosts } from '../../../model/addresses.js';
 import type { Logger } from '../../../shared/logger.js';
 import { type ContainerSummary, DockerApiError, type DockerClient } from './client.js';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
+import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
 import { PolicyError } from './policy.js';
 import { chooseAddress, getLowerHalf, getMiddle } from './subnets.js';
 
@@ -17,6 +18,12 @@ const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
 const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
 const MAX_CREATE_TRIES = 8;
+const WARNINGS = {
+  firewallMissing:
+    'the container engine seems to run without its firewall, so containers can reach the private ports of other applications: start dockerd with its defaults for iptables, ip-masq and bridge, or give Podman the firewall_driver nftables or iptables',
+  firewallUnknown:
+    "this worker cannot reach Podman's firewall, so it can neither check it, nor open listed ports between the applications of this node: run both as root, on the machine itself",
+};
 
 /** The use of an application's network by one attempt. */
 export interface NetworkMembership {
@@ -27,7 +34,18 @@ export interface NetworkMembership {
   address: string | null;
   /** Creates the network unless it exists. Resolves with the file to mount as /etc/hosts. */
   prepare(): Promise<string>;
+  /** Called when the container of an instance runs. Never rejects. */
+  onStarted(): Promise<void>;
+  /** The address at which the instance is healthy, or null if it is not, or is about to stop. */
+  setHealthy(address: string | null): void;
   leave(): void;
+}
+
+interface Member {
+  readonly application: string;
+  /** null unless it is an instance. */
+  readonly service: string | null;
+  healthyAddress: string | null;
 }
 
 /**
@@ -39,13 +57,14 @@ export class ApplicationNetworks {
   readonly #logger: Logger;
   readonly #files: HostsFiles;
   readonly #worker: HostsFilesOptions;
-  /** The application of each membership. */
-  readonly #members = new Map<NetworkMembership, string>();
+  readonly #members = new Map<NetworkMembership, Member>();
   /** The changes of this worker are made one at a time. */
   #changes: Promise<unknown> = Promise.resolve();
   #isPodman = false;
   #hasFirewall = true;
-  #hasWarned = false;
+  /** Podman's bridges that had no rules at the last inspection. */
+  #openBridges: readonly string[] = [];
+  readonly #warnings = new Set<keyof typeof WARNINGS>();
 
   constructor(docker: DockerClient, worker: HostsFilesOptions, logger: Logger) {
     this.#docker = docker;
@@ -61,10 +80,10 @@ export class ApplicationNetworks {
 
   /**
    * Docker's API does not show `--iptables=false`, but that also turns off masquerading on its
-   * default network. Podman shows nothing of its firewall. Never rejects.
+   * default network. Never rejects.
    */
   async inspectEngine(): Promise<void> {
-    if (this.#isPodman) return;
+    if (this.#isPodman) return this.#enqueue(() => this.#inspectPodman());
     try {
       const bridge = await this.#docker.inspectNetwork('bridge');
       const masquerades = bridge?.Options?.['com.docker.network.bridge.enable_ip_masquerade'];
@@ -75,6 +94,22 @@ export class ApplicationNetworks {
     }
   }
 
+  /** A bridge has no rules for a moment when it comes and goes, so it must be seen without twice. */
+  async #inspectPodman(): Promise<void> {
+    const bridges = listBridges();
+    const isolated = bridges.length === 0 ? [] : await amendFirewall();
+    if (isolated === null) return;
+    const open = bridges.filter((each) => !isolated.includes(each));
+    this.#hasFirewall = !open.some((each) => this.#openBridges.includes(each));
+    this.#openBridges = open;
+    if (!this.#hasFirewall) this.#warnOnce('firewallMissing');
+  }
+
+  #warnOnce(code: keyof typeof WARNINGS): void {
+    if (!this.#warnings.has(code)) this.#logger.log('warn', WARNINGS[code], { code });
+    this.#warnings.add(code);
+  }
+
   /** `service` is the host name of an instance. A `hostname` of its own is a second one. */
   join(
     clusterId: string,
@@ -83,6 +118,8 @@ export class ApplicationNetworks {
     hostname: string | null,
   ): NetworkMembership {
     const name = `quorate-${application}-${hash(clusterId).slice(0, 8)}`;
+    const member: Member = { application, service, healthyAddress: null };
+    const writeFiles = (): Promise<void> => this.#writeFiles((each) => each === application);
     const membership: NetworkMembership = {
       name,
       aliases: [...new Set([service, hostname])].filter((each) => each !== null),
@@ -93,24 +130,28 @@ export class ApplicationNetworks {
           membership.address = null;
           if (service !== null)
             membership.address = await this.#chooseAddress(name, subnet, service);
-          return this.#files.write(application);
+          // The others must avoid a new instance before the engine announces it.
+          if (service !== null) await writeFiles();
+          return this.#writeFile(member);
         }),
-      leave: () => void this.#members.delete(membership),
+      onStarted: async () => {
+        if (!this.#isPodman) return;
+        if (listBridges().length === 0 || (await this.#enqueue(amendFirewall)) === null)
+          this.#warnOnce('firewallUnknown');
+      },
+      setHealthy: (address) => {
+        if (address === member.healthyAddress) return;
+        member.healthyAddress = address;
+        void this.#tryChange(writeFiles);
+      },
+      leave: () => {
+        this.#members.delete(membership);
+        if (service !== null) void this.#tryChange(writeFiles);
+      },
     };
-    this.#members.set(membership, application);
-    if (!this.#hasFirewall && !this.#hasWarned)
-      this.#logger.log(
-        'warn',
-        'the container engine seems to run without its firewall, so containers can reach the private ports of other applications: start dockerd with its defaults for iptables, ip-masq and bridge',
-        { code: 'firewallMissing' },
-      );
-    else if (this.#isPodman && !this.#hasWarned)
-      this.#logger.log(
-        'warn',
-        'Podman does not show whether its firewall is on: the ports of applications are private unless its firewall_driver is none',
-        { code: 'firewallUnknown' },
-      );
-    this.#hasWarned = !this.#hasFirewall || this.#isPodman;
+    this.#members.set(membership, member);
+    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
+    else this.#warnOnce('firewallMissing');
     return membership;
   }
 
@@ -128,16 +169,38 @@ export class ApplicationNetworks {
     const kept = containers.map(({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1]);
     return this.#tryChange(async () => {
       await this.#removeUnused();
-      await this.#files.prune((application) =>
-        [...kept, ...this.#members.values()].includes(application),
+      await this.#files.prune(
+        (application) =>
+          kept.includes(application) ||
+          [...this.#members.values()].some((each) => each.application === application),
       );
       await this.#writeFiles(() => true);
     });
   }
 
   async #writeFiles(isWanted: (application: string) => boolean): Promise<void> {
-    for (const application of new Set(this.#members.values()))
-      if (isWanted(application)) await this.#files.write(application);
+    const readers = new Map<string, Member>();
+    for (const each of this.#members.values())
+      if (isWanted(each.application)) readers.set(`${each.application} ${each.service}`, each);
+    for (const reader of readers.values()) await this.#writeFile(reader);
+  }
+
+  /**
+   * The engine's DNS lists every running instance. While one of a service is not healthy, the file
+   * overrides that with those that are. The reader's own service is left to the engine, because an
+   * instance that starts may listen on its name, or check itself by it.
+   */
+  #writeFile({ application, service }: Member): Promise<string> {
+    const others = [...this.#members.values()].filter(
+      (each) => each.application === application && each.service !== service,
+    );
+    const mixed = new Set(
+      others.filter((each) => !each.healthyAddress).map((each) => each.service),
+    );
+    const healthy = others.flatMap(({ service: name, healthyAddress: host }) =>
+      name !== null && host !== null && mixed.has(name) ? { name, host } : [],
+    );
+    return this.#files.write(application, service, healthy);
   }
 
   #enqueue<Result>(change: () => Promise<Result>): Promise<Result> {
@@ -222,6 +285,7 @@ export class ApplicationNetworks {
         name,
         labels,
         subnets,
+        network_interface: `${BRIDGE_PREFIX}${hash(name).slice(0, 8)}`,
         dns_enabled: true,
         options: { isolate },
       });

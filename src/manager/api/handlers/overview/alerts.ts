@@ -115,7 +115,7 @@ function computeFirewallAlerts({ nodes }: ClusterState, scope: Scope): Alert[] {
     )
     .slice(0, MAX_NAMED_NODES)
     .map(({ id }) => {
-      const text = `The container engine of node ${id} seems to run without its firewall, so any container there can reach the private ports of applications: start dockerd with its defaults for iptables, ip-masq and bridge.`;
+      const text = `The container engine of node ${id} seems to run without its firewall, so any container there can reach the private ports of applications: start dockerd with its defaults for iptables, ip-masq and bridge, or give Podman the firewall_driver nftables or iptables.`;
       return createAlert('firewallMissing', id, text, `nodes/${encodeURIComponent(id)}`);
     });
 }

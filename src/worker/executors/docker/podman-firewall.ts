@@ -1,0 +1,60 @@
+/**
+ * Podman's API shows nothing of its firewall, and its isolation of networks also blocks published
+ * ports. So the worker reads the rules that netavark has written, and exempts those ports
+ * (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
+ */
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { tryReadFile } from '../../resources/cgroups.js';
+
+/** The bridge of an application's network has this name, followed by eight hexadecimal digits. */
+export const BRIDGE_PREFIX = 'quorate';
+const BRIDGE = new RegExp(`\\b${BRIDGE_PREFIX}[0-9a-f]{8}\\b`, 'g');
+const TIMEOUT_MS = 5000;
+
+/** The bridges that this process can see. Each exists only while a container runs on it. */
+export const listBridges = (): string[] => tryReadFile('/proc/net/dev')?.match(BRIDGE) ?? [];
+
+/**
+ * Opens published ports to the containers of other networks. Resolves to the bridges that the
+ * firewall isolates, or to null if its rules are out of this worker's reach.
+ */
+export async function amendFirewall(): Promise<string[] | null> {
+  const results = await Promise.allSettled([amendIptables(), amendNftables()]);
+  const rules = results.flatMap((each) => (each.status === 'fulfilled' ? each.value : []));
+  const isolated = rules.join('\n').match(BRIDGE);
+  // Netavark cannot use a program that is not installed. Any other failure may hide its rules.
+  const hasFailed = results.some((each) => 'reason' in each && each.reason.code !== 'ENOENT');
+  return isolated ?? (hasFailed || rules.length === 0 ? null : []);
+}
+
+async function run(program: string, args: string): Promise<string> {
+  const env = { PATH: `${process.env['PATH'] ?? '/usr/bin'}:/usr/sbin:/sbin`, LC_ALL: 'C' };
+  return (await promisify(execFile)(program, args.split(' '), { env, timeout: TIMEOUT_MS })).stdout;
+}
+
+/** Returns the rules that drop packets to isolated bridges. */
+async function amendIptables(): Promise<string> {
+  // The first line is the policy, so the index of a rule is its number.
+  const forward = (await run('iptables', '-w -S FORWARD')).split('\n');
+  const position = forward.indexOf('-A FORWARD -j NETAVARK_ISOLATION_1');
+  if (position < 0) return '';
+  for (const side of ['-i', '-o']) {
+    const rule = `${side} ${BRIDGE_PREFIX}+ -m conntrack --ctstate DNAT -j NETAVARK_FORWARD`;
+    if (!forward.slice(0, position).includes(`-A FORWARD ${rule}`))
+      await run('iptables', `-w -I FORWARD ${position} ${rule}`);
+  }
+  return run('iptables', '-w -S NETAVARK_ISOLATION_2');
+}
+
+/** The same for netavark's other driver. */
+async function amendNftables(): Promise<string> {
+  if (!(await run('nft', 'list tables')).includes('table inet netavark\n')) return '';
+  const chain = 'inet netavark NETAVARK-ISOLATION';
+  const rules = await run('nft', `list chain ${chain}-1`);
+  for (const side of ['iifname', 'oifname']) {
+    const rule = `${side} "${BRIDGE_PREFIX}*" ct status dnat return`;
+    if (!rules.includes(rule)) await run('nft', `insert rule ${chain}-1 ${rule}`);
+  }
+  return run('nft', `list chain ${chain}-2`);
+}

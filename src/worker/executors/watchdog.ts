@@ -1,9 +1,9 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { randomUUID } from 'node:crypto';
 import { closeSync, openSync, rmSync, unlink, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import type { Clock } from '../../shared/clock.js';
+import { randomString, systemRandom } from '../../shared/random.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { readScript } from '../shared/assets.js';
 import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.js';
@@ -145,7 +145,7 @@ export class Watchdog {
 
 /** Opens a file without a name, if possible in memory, where no busy disk can delay a renewal. */
 function openDeadlineFile(directory = '/dev/shm'): number {
-  const path = join(directory, `quorate-lease-${randomUUID()}`);
+  const path = join(directory, `quorate-lease-${randomString(systemRandom, 16)}`);
   let file: number | undefined;
   try {
     file = openSync(path, 'wx+', 0o600);
@@ -170,7 +170,7 @@ function writeStopScript(args: readonly string[]): string | null {
     ?.split(':')
     .find((each) => basename(each).startsWith('quorate-'));
   if (directory === undefined) return null;
-  const path = join(directory, `${randomUUID()}.pl`);
+  const path = join(directory, `${randomString(systemRandom, 16)}.pl`);
   const quoted = args.map((text) => `'${text.replace(/['\\]/g, '\\$&')}'`);
   writeFileSync(path, `@ARGV = (0, ${quoted.join(', ')});\n${getScript()}`, { mode: 0o600 });
   return path;

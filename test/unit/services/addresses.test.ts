@@ -116,7 +116,11 @@ t.test('a user that does not recover delays the others only until its deadline',
   const c = await ServiceCluster.open(['a', 'b', 'c']);
   await deploy(c, {
     db: { ...DB, ...on('w2') },
-    a: { ...USER, ...on('w1') },
+    a: {
+      ...USER,
+      ...on('w1'),
+      update: { maxSurge: 1, minHealthyTime: 1000, progressDeadline: 5000 },
+    },
     b: { ...USER, ...on('w2') },
   });
   c.brokenNodeId = 'w1';

@@ -69,8 +69,13 @@ type CommandBody =
     }
   /** Ends the sleep with this name now. */
   | { readonly type: 'wake'; readonly taskId: TaskId; readonly name: string }
-  /** Stops or allows new starts of this queue; null means all tasks. Running tasks continue. */
-  | { readonly type: 'pause'; readonly queue: string | null }
+  /** Stops or allows new starts of this queue; null means all jobs. Running tasks continue. */
+  | {
+      readonly type: 'pause';
+      readonly queue: string | null;
+      /** Only with null: services start nothing either. */
+      readonly includesServices?: true;
+    }
   | { readonly type: 'resume'; readonly queue: string | null; readonly after?: TaskId }
   /** Patches the queue's current settings if `merge` is set, else the default settings. */
   | {

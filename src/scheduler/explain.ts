@@ -8,7 +8,7 @@ import { findPendingReason } from './pending-reason.js';
 import type { Scheduler } from './scheduler.js';
 import type { TaskEntry } from '../cluster/state/state.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
-import { ALL_TASKS } from '../cluster/state/queues/paused.js';
+import { toClusterPause } from '../cluster/state/queues/paused.js';
 import { dueAt } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { NO_DEVICES, type Task } from '../model/model.js';
@@ -265,10 +265,12 @@ function pendingSummary(
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
     );
-  const since = state.paused.get(ALL_TASKS) ?? state.paused.get(schedulingQueueOf(task));
+  const since =
+    state.paused.get(toClusterPause(schedulingQueueOf(task))) ??
+    state.paused.get(schedulingQueueOf(task));
   if (since !== undefined)
     sentences.push(
-      `${state.paused.has(ALL_TASKS) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
+      `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
   const hold = findHold(state, position, nowMs);
   if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
@@ -402,7 +404,8 @@ function advice(
   const { constraints, devices } = task.options;
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
   const { run } = task;
-  if (paused.has(ALL_TASKS)) help.push('Let tasks start again: quorate resume.');
+  if (paused.has(toClusterPause(schedulingQueueOf(task))))
+    help.push('Let tasks start again: quorate resume.');
   const queue = schedulingQueueOf(task);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);

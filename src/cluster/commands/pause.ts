@@ -1,18 +1,26 @@
-import { ALL_TASKS } from '../state/queues/paused.js';
+import { ALL_SERVICES, ALL_TASKS } from '../state/queues/paused.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { holdGroup } from '../state/queues/groups.js';
 import { markQueue } from '../state/queues/queue-table.js';
-import type { Outcome } from '../../model/command.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
 
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;
 
-/** Pauses a queue, or with null all tasks. A repeat keeps the first time. */
-export function pause({ state, index }: ApplyContext, queue: string | null): Outcome {
+/** Pauses a queue, or with null all jobs. A repeat keeps the first time. */
+export function pause(
+  { state, index }: ApplyContext,
+  { queue, includesServices }: CommandOf<'pause'>,
+): Outcome {
   const { paused } = state;
+  if (includesServices) {
+    paused.set(ALL_SERVICES, state.nowMs);
+    state.dirty.paused = true;
+  }
   const name = queue ?? ALL_TASKS;
   if (paused.has(name)) return { code: 'ok', revision: index };
-  if (paused.size >= MAX_PAUSES) return { code: 'tooManyPauses' };
+  if (paused.size >= (includesServices ? Number.POSITIVE_INFINITY : MAX_PAUSES))
+    return { code: 'tooManyPauses' };
   paused.set(name, state.nowMs);
   recordChange(state, queue, 'active', 'paused');
   return { code: 'ok', revision: index };
@@ -29,6 +37,7 @@ export function resume(context: ApplyContext, queue: string | null): Outcome {
     markQueue(state.queues, entry);
   }
   if (state.paused.delete(name)) {
+    if (queue === null) state.paused.delete(ALL_SERVICES);
     context.placeable = true;
     state.queues.observer?.queueOpened(queue);
     recordChange(state, queue, 'paused', 'active');

@@ -127,7 +127,7 @@ const COMMANDS: {
   expireOldLeases: { apply: expireOldLeases, subject: cluster, silent: true },
 
   pause: {
-    apply: (context, command) => pause(context, command.queue),
+    apply: pause,
     subject: (command) => queue(command.queue),
     permit: checkQueue,
   },

@@ -10,7 +10,7 @@ import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { GroupEntry, HaltEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
 import { findHold, findQueueHold } from '../state/queues/holds.js';
-import { ALL_TASKS, isPaused } from '../state/queues/paused.js';
+import { ALL_SERVICES, ALL_TASKS, isPaused } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
 
 /** Whether some ready node could run a task of the class once it is free. */
@@ -20,6 +20,7 @@ export type IsFeasible = (schedulingClass: SchedulingClass) => boolean;
 export function collectQueueNames({ queues, paused, finished }: ClusterState): Set<string> {
   const names = new Set([...queues.byName.keys(), ...paused.keys(), ...finished.byQueue.keys()]);
   names.delete(ALL_TASKS);
+  names.delete(ALL_SERVICES);
   return names;
 }
 

@@ -86,7 +86,7 @@ export interface ClusterState {
   readonly schedules: Schedules;
   readonly services: Services;
   readonly volumes: Volumes;
-  /** Paused queues, and since when. ALL_TASKS pauses every task. */
+  /** Paused queues, and since when. See also ALL_TASKS and ALL_SERVICES. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
   readonly dirty: DirtySet;

@@ -112,7 +112,7 @@ export async function restore(
   });
   const newTerm = term(meta.term + 1);
 
-  const commands: Command[] = [{ type: 'pause', queue: null }];
+  const commands: Command[] = [{ type: 'pause', queue: null, includesServices: true }];
   let previousCa: string | null = null;
   for (const ca of cas ?? []) {
     commands.push({ type: 'addCa', ca, after: previousCa });

@@ -10,7 +10,7 @@ import {
 } from '../../cluster/queries/services.js';
 import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
-import { ALL_TASKS } from '../../cluster/state/queues/paused.js';
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -132,7 +132,7 @@ export class Plan {
   stopOutdated(each: ObservedInstance, nextNodeId?: NodeId): void {
     const { state, nowMs } = this.context;
     // During a pause no replacement would start.
-    if (each.state !== 'pending' && state.paused.has(ALL_TASKS)) return;
+    if (each.state !== 'pending' && state.paused.has(ALL_SERVICES)) return;
     const hasOldAddress = hasOutdatedReference(this.service, each.instance);
     if (this.isHeld && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
     if (each.state === 'healthy' && findAwaitedMember(state, this.service.id, nowMs)) return;

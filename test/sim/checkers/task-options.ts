@@ -215,7 +215,7 @@ export class TaskOptionsChecker {
         'deadlines',
         `block ${index} assigns ${id} at ${this.#atMs}, past its deadline of ${deadline}`,
       );
-    if (this.#paused.has(null) || this.#paused.has(queueOf(spec)))
+    if (spec.options.kind === 'job' && (this.#paused.has(null) || this.#paused.has(queueOf(spec))))
       fail('pauses', `block ${index} assigns ${id}, which is paused`);
     for (const other of unique === null ? [] : (this.#alive.get(unique.key) ?? []))
       if (other !== task && this.#ledger.accounts.get(other.spec.id)?.open === true)

@@ -21,7 +21,7 @@ t.test('the same file again changes nothing', async (t) => {
 t.test('maxInstances keeps the instances that are not healthy, and all counts', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.deploy('api', { replicas: 3 });
-  await c.call('pause', { body: {} });
+  await c.pauseAsRestored();
   await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 4 } });
   await c.until('api', ({ counts }) => counts.total === 4);
   const view = await c.call('getService', { params: { id: 'api' }, query: { maxInstances: 2 } });

@@ -90,7 +90,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
 }))
   t.test(`${name}: no surge if a pending instance is assigned while it is replaced`, async (t) => {
     const c = await ServiceCluster.open(['a']);
-    await c.call('pause', { body: {} });
+    await c.pauseAsRestored();
     await c.apply('api', definition);
     await c.until('api', ({ instances }) => instances.length === 1);
     // From here on, the test is the leader.

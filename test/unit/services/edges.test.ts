@@ -91,7 +91,7 @@ t.test('a mount that stops being shared binds an instance that does not serve', 
   for (const trouble of ['unhealthy', 'restarting', 'crash']) {
     const c = await ServiceCluster.open(['a', 'b']);
     const [id = ''] = idsOf(await c.deploy('db', { ...SHARED, ...inZone('b') }));
-    await c.call('pause', { body: {} });
+    await c.pauseAsRestored();
     await (trouble === 'crash' ? c.crash(id) : c.setHealth(id, trouble));
     await c.apply('db', { ...WRITER, update: { minHealthyTime: 500 } });
     await c.call('resume', { body: {} });

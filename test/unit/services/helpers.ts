@@ -163,6 +163,12 @@ export class ServiceCluster {
           ]);
   }
 
+  /** The pause with which a restored cluster starts. */
+  async pauseAsRestored(): Promise<void> {
+    const command = { type: 'pause', queue: null, includesServices: true } as const;
+    await this.sim.wait(this.sim.leader.replica.propose([command], 1));
+  }
+
   scale(id: string, replicas: number) {
     return this.call('scaleService', { params: { id }, body: { replicas } });
   }

@@ -61,18 +61,21 @@ t.test('a service uses none of the limits of the queue with its name', async (t)
   }
 });
 
-t.test('a paused queue does not hold back a service, but a paused cluster does', async (t) => {
-  const { c, settle, deploy, list } = await open();
-  await c.call('pause', { body: { queue: 'mail' } });
-  await deploy('mail');
-  await c.call('pause', { body: {} });
-  await c.apply('mail', { replicas: 2 });
-  await c.until('mail', ({ counts }) => counts.total === 2);
-  await settle();
-  t.equal((await list({ kind: 'instance', pendingReason: 'paused' })).length, 1);
-  await c.call('resume', { body: {} });
-  await c.until('mail', ({ counts }) => counts.healthy === 2);
-});
+t.test(
+  'a paused queue does not hold back a service, but the pause of a restore does',
+  async (t) => {
+    const { c, settle, deploy, list } = await open();
+    await c.call('pause', { body: { queue: 'mail' } });
+    await deploy('mail');
+    await c.pauseAsRestored();
+    await c.apply('mail', { replicas: 2 });
+    await c.until('mail', ({ counts }) => counts.total === 2);
+    await settle();
+    t.equal((await list({ kind: 'instance', pendingReason: 'paused' })).length, 1);
+    await c.call('resume', { body: {} });
+    await c.until('mail', ({ counts }) => counts.healthy === 2);
+  },
+);
 
 t.test('lists have only jobs, unless they ask for another kind', async (t) => {
   const { c, submit, get, list, deploy } = await open();

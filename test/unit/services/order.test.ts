@@ -196,7 +196,7 @@ t.test('a lost node: the old version is replaced, and the task starts again', as
 t.test('a task that cannot start fails the update at its deadline, and is cancelled', async (t) => {
   const [c, first] = await open();
   // It arrives during a pause of the cluster, and its only node is paused before that ends.
-  await c.call('pause', { body: {} });
+  await c.pauseAsRestored();
   await c.apply('api', release('2'));
   await c.elapse(300);
   await c.join('w1', 'a', 10, { paused: true });

@@ -241,12 +241,30 @@ t.test('a replica that stops for room on another node has that room', async (t) 
   t.match(await c.settle('s'), { instances: [{ version: 2, nodeId: 'w2' }] });
 });
 
-t.test('an update stops nothing while the cluster is paused', async (t) => {
+t.test('a pause keeps no service down, unless the cluster was restored', async (t) => {
+  const c = await open({ s: DB });
+  await c.call('pause', { body: {} });
+  await endJob(c);
+  for (const event of Object.values(EVENTS)) {
+    await event(c, DB);
+    await c.elapse(200);
+    await c.settle('s');
+  }
+  t.same(listJobs(c), []);
+  await c.pauseAsRestored();
+  t.match(await c.call('pause', { body: {} }), { paused: [{ queue: null }] });
+  await crash(c);
+  await c.until('s', ({ blocked }) => /during a pause/.test(blocked ?? ''));
+  await c.call('resume', { body: {} });
+  await c.settle('s');
+});
+
+t.test('an update stops nothing while a restored cluster is paused', async (t) => {
   const c = await open({ s: DB });
   const before = await c.listed('s');
   await c.apply('s', { ...DB, resources: { slots: 2 } });
   await c.elapse(1000);
-  await c.call('pause', { body: {} });
+  await c.pauseAsRestored();
   await endJob(c);
   await c.elapse(1000);
   t.same(await c.listed('s'), before);

@@ -79,7 +79,7 @@ t.test('a global service without a matching node is not ready', async (t) => {
 t.test('a pause does not use up the progress deadline', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.deploy('api', {});
-  await c.call('pause', { body: {} });
+  await c.pauseAsRestored();
   await c.apply('api', {
     ...release('2'),
     update: { progressDeadline: '2s', minHealthyTime: '4s' },

@@ -1,8 +1,14 @@
-/**
- * Among the names of paused queues, this one pauses all tasks. No queue has this name. It holds back
- * instances too, because a restored copy of a cluster relies on it to start nothing.
- */
+/** Among the names of paused queues, this one pauses all jobs. No queue has this name. */
 export const ALL_TASKS = '';
+/**
+ * This one pauses the internal queues, and so the tasks of services. Only a restore sets it, beside
+ * ALL_TASKS, because a restored copy of a cluster must start nothing.
+ */
+export const ALL_SERVICES = ' ';
+
+/** The pause of the whole cluster that applies to this scheduling queue. */
+export const toClusterPause = (queue: string): string =>
+  queue.includes(' ') ? ALL_SERVICES : ALL_TASKS;
 
 export const isPaused = (paused: ReadonlyMap<string, number>, queue: string): boolean =>
-  paused.size > 0 && (paused.has(ALL_TASKS) || paused.has(queue));
+  paused.size > 0 && (paused.has(toClusterPause(queue)) || paused.has(queue));

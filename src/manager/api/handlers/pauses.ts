@@ -1,5 +1,5 @@
 import { toWallTime } from '../../../model/dates.js';
-import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
+import { ALL_SERVICES, ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import { type CallContext, implement } from '../api.js';
@@ -14,7 +14,7 @@ export const listPauses = (
   scope: Scope,
 ): PausesResponse['paused'] =>
   [...paused]
-    .filter(([name]) => name === ALL_TASKS || inScope(scope, name))
+    .filter(([name]) => name === ALL_TASKS || (name !== ALL_SERVICES && inScope(scope, name)))
     .map(([name, sinceMs]) => ({
       queue: name === ALL_TASKS ? null : name,
       pausedAt: toWallTime(clockSegments, sinceMs),

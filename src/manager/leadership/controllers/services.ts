@@ -1,5 +1,5 @@
 import { isLow } from '../../../model/node-usage.js';
-import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { Command } from '../../../model/command.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import { planService } from '../../../scheduler/services/reconcile.js';
@@ -21,7 +21,7 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
     *reconcile(state, now) {
       const { services, nodes } = state;
       if (services.byId.size === 0) return;
-      if (state.paused.has(ALL_TASKS)) pausedAt = now.cluster;
+      if (state.paused.has(ALL_SERVICES)) pausedAt = now.cluster;
       const context: ServiceContext = {
         state,
         nowMs: now.cluster,

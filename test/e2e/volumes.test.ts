@@ -106,6 +106,11 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { stderr: /w2 has no copy/ });
   await stop('w2', 'SIGINT');
   t.equal(spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]).status, 0);
+  fs.truncateSync(at('w2', 'db', 'data', 'log'), 3);
+  await start('w2');
+  await t.rejects(client.volumes.move('db', 'w2'), { message: /is incomplete/ });
+  await stop('w2', 'SIGINT');
+  spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]);
   await start('w2');
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
   await untilLog('w2', 'start stop start stop start');

@@ -44,7 +44,8 @@ export const describeForeign = ({ id }: NodeEntry, name: string): string =>
 export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {
   if (volume.state === 'creating') return null;
   if (copy.id !== volume.id) return 'is of another volume with the same name';
-  if (isOpen(copy)) return 'was made while a writer ran, or after its worker had crashed';
+  if (isOpen(copy))
+    return 'was made while a writer ran, or after its worker had crashed, or is incomplete (its worker has not found the files and sizes that the last writer left, and keeps checking)';
   return generationOf(copy) < generationOf(volume)
     ? 'is outdated, because a writer has run since'
     : null;
@@ -113,7 +114,7 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
     return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, or move a copy of the volume (quorate volumes move)`;
   if (hasForeign(node, name)) return describeForeign(node, name);
   if (isHome(node, volume))
-    return `volume ${name} on node ${nodeId} is an outdated copy: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
+    return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
   return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 

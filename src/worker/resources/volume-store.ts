@@ -3,7 +3,8 @@ import * as fs from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
-import { overwriteAndSyncSync, syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
+import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import {
@@ -15,6 +16,13 @@ import {
 } from '../../model/volume.js';
 import { requireRootOwner } from '../../../system/root-directory.js';
 import { withParents } from './directories.js';
+import {
+  checkListing,
+  readGeneration,
+  readMark,
+  writeGeneration,
+  writeMark,
+} from './volume-marks.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
 export interface VolumeStore {
@@ -36,7 +44,11 @@ const ID = new RegExp(VOLUME_ID_PATTERN);
 /** Begins the name of a directory that is not a volume yet, or not any more. */
 const TEMPORARY = '.tmp-';
 
-const GENERATION_DIGITS = 16;
+/** Files are listed in slices, between which the worker does its other work. */
+const FILES_PER_SLICE = 256;
+const SLICE_PAUSE_MS = 2;
+/** A worker that stops lists this many more files, because its volumes may be copied next. */
+const FILES_AT_CLOSE = 200_000;
 
 /**
  * Has a directory for each volume, with the files `id`, `cluster` and `generation`, and the
@@ -45,9 +57,13 @@ const GENERATION_DIGITS = 16;
 export class VolumeDirectory implements VolumeStore {
   readonly #path: string;
   readonly #logger: Logger;
+  readonly #clock: Clock;
+  /** The listings that are under way, by the name of the volume. */
+  readonly #listings = new Map<string, { steps: Generator<void, void>; timer: Timer }>();
 
   /** The caller must hold the directory's lock. */
-  constructor(path: string, logger: Logger) {
+  constructor(path: string, logger: Logger, clock: Clock) {
+    this.#clock = clock;
     this.#path = resolve(path);
     this.#logger = logger;
     for (const name of fs.readdirSync(path))
@@ -56,20 +72,33 @@ export class VolumeDirectory implements VolumeStore {
 
   list(): DeclaredVolume[] {
     const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
-    return names.filter((name) => NAME.test(name)).flatMap((name) => this.read(name) ?? []);
+    return names.flatMap((name) => {
+      if (!NAME.test(name) || this.#readId(name) === '') return [];
+      if (!this.#listings.has(name)) this.#continueListing(name);
+      return this.read(name) ?? [];
+    });
+  }
+
+  close(): void {
+    const names = [...this.#listings.keys()];
+    for (const name of names) {
+      this.#continueListing(name, FILES_AT_CLOSE / names.length);
+      this.#endListing(name);
+    }
   }
 
   read(name: string): DeclaredVolume | null {
     const id = this.#readId(name);
     if (!ID.test(id)) return null;
     const cluster = readMark(join(this.#path, name, 'cluster'));
-    const number = Number(readMark(join(this.#path, name, 'generation')));
-    const generation = Number.isSafeInteger(number) && number > 0 ? number : 0;
+    const generation = readGeneration(join(this.#path, name));
     return { ...toVolumeRef({ name, id, generation }), ...(cluster && { cluster }) };
   }
 
   mark(volume: DeclaredVolume): void {
+    this.#endListing(volume.name);
     writeMarks(join(this.#path, volume.name), volume);
+    this.#continueListing(volume.name);
   }
 
   find({ name, id }: VolumeRef): string | null {
@@ -100,6 +129,26 @@ export class VolumeDirectory implements VolumeStore {
     this.#remove(temporary);
   }
 
+  #continueListing(name: string, maxFiles = FILES_PER_SLICE): void {
+    const { steps = checkListing(join(this.#path, name)), timer } = this.#listings.get(name) ?? {};
+    timer?.cancel();
+    this.#listings.delete(name);
+    try {
+      for (let files = 0; files < maxFiles; files++) if (steps.next().done) return;
+      const next = this.#clock.after(SLICE_PAUSE_MS, () => this.#continueListing(name));
+      this.#listings.set(name, { steps, timer: next });
+    } catch (error) {
+      this.#logger.log('warn', `cannot mark volume ${name}: ${(error as Error).message}`);
+    }
+  }
+
+  #endListing(name: string): void {
+    const listing = this.#listings.get(name);
+    listing?.timer.cancel();
+    listing?.steps.return();
+    this.#listings.delete(name);
+  }
+
   /** Empty unless the volume is complete. */
   #readId(name: string): string {
     try {
@@ -117,26 +166,10 @@ export class VolumeDirectory implements VolumeStore {
   }
 }
 
-/** Empty if the file is missing. One that cannot be read matches no cluster and no generation. */
-function readMark(path: string): string {
-  try {
-    if (!fs.lstatSync(path).isFile()) return '?';
-    return fs.readFileSync(path, 'utf8').trim().slice(0, 256);
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'ENOENT' ? '' : '?';
-  }
-}
-
-/** The generation has a fixed length and is overwritten in place, which works on a full disk. */
 function writeMarks(directory: string, volume: DeclaredVolume): void {
-  const write = (name: string, text: string): void => {
-    const isNew = !fs.existsSync(join(directory, name));
-    overwriteAndSyncSync(join(directory, name), `${text}\n`, 0o644);
-    if (isNew) syncDirectorySync(directory);
-  };
-  write('generation', String(generationOf(volume)).padStart(GENERATION_DIGITS, '0'));
+  writeGeneration(directory, generationOf(volume));
   if (volume.cluster && readMark(join(directory, 'cluster')) === '')
-    write('cluster', volume.cluster);
+    writeMark(directory, 'cluster', volume.cluster);
 }
 
 /**

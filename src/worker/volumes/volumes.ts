@@ -82,8 +82,8 @@ export class Volumes {
       this.#lock = await lockFolder(path);
       if (this.#lock === null) throw new Error('another worker uses it');
     }
-    const { logger } = this.#options;
-    this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger) : source;
+    const { logger, clock } = this.#options;
+    this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger, clock) : source;
     this.#scan(false);
   }
 
@@ -112,6 +112,7 @@ export class Volumes {
   async close(): Promise<void> {
     this.#openDeferred = null;
     if (this.#opening !== null) await this.#opening;
+    if (this.#store instanceof VolumeDirectory) this.#store.close();
     this.#store = null;
     this.#timer?.cancel();
     await this.#lock?.release();

@@ -1,7 +1,7 @@
 /** A worker's volumes in a real directory, with an executor that only records its starts. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { NEEDS_LINUX } from '../../linux.js';
 import { silentLogger } from '../../../src/shared/logger.js';
@@ -100,4 +100,30 @@ t.test('a writer marks a volume, and another cluster neither uses nor deletes it
     [volumes.declared, started],
     [[{ ...DB, generation: 4, cluster: 'ours' }], ['reader', 'writer']],
   );
+});
+
+t.test('a copy has the generation of its original only when it is complete', async (t) => {
+  const [from, to] = [folder(t), folder(t)];
+  const at = (root: string, name: string) => join(root, 'db', 'data', 'rows', name);
+  const [source, target] = [await open(t, from), await open(t, to)];
+  mkdirSync(at(from, ''));
+  for (let row = 0; row < 300; row++) writeFileSync(at(from, `${row}`), 'row');
+  await source.start('writer');
+  const scan = async ({ clock, volumes } = target) => {
+    await clock.advance(10_100);
+    return volumes.declared?.[0]?.generation;
+  };
+  const copy = () => cpSync(join(from, 'db'), join(to, 'db'), { recursive: true });
+  copy();
+  t.equal(await scan(), 3, 'the original was not listed yet');
+  t.equal(await scan(source), 4);
+  copy();
+  rmSync(at(to, '7'));
+  t.equal(await scan(), 3, 'a file is missing');
+  writeFileSync(at(to, '7'), 'r');
+  t.equal(await scan(), 3, 'a file is short');
+  writeFileSync(at(to, '7'), 'row');
+  t.equal(await scan(), 4);
+  for (const root of [from, to]) rmSync(at(root, '7'));
+  t.same([await scan(source), await scan()], [4, 4], 'changes by hand stop nothing');
 });

@@ -70,6 +70,24 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     await client.services.delete('db');
   });
 
+  /** Returns the output of a script, or its error. */
+  const runScript = async (image: string, script: string, more: object, options: object = {}) => {
+    const command = ['sh', '-ec', script];
+    const run = { type: 'container', image, network: 'none', command, ...more } as const;
+    const { id } = await client.submit({ run, maxAttempts: 1, ...options });
+    const { result } = await client.waitFor(id, LIMIT);
+    return `${result?.output ?? ''}${result?.error ?? ''}`;
+  };
+
+  await t.test('a task cannot write to the mount of a service', async (t) => {
+    const mount = { source: temporary(t), target: '/data' };
+    await client.services.upsert('owner', { ...idle, image: IMAGE, mounts: [mount] });
+    await client.services.waitFor('owner', LIMIT);
+    t.match(await runScript(IMAGE, 'echo > /data/x', { mounts: [mount] }), /has a single writer/);
+    t.equal(await runScript(IMAGE, 'ls /data', { mounts: [{ ...mount, readOnly: true }] }), '');
+    await client.services.delete('owner');
+  });
+
   await t.test('a worker removes only what it has pulled, and nobody needs', async (t) => {
     const ids = new Map<string, string>();
     const publish = (name: string, tag = name): string => {

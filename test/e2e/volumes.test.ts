@@ -68,6 +68,10 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   const run = (volume: string, script: string) =>
     cluster.cli('run', '--volume', volume, '--', 'sh', '-c', script);
   t.match(await run('db:ro', 'cat $QUORATE_VOLUME_DB/log'), { code: 0, stdout: 'start\n' });
+  const skip = spawnSync('unshare', ['--mount', 'true']).status !== 0 && 'needs the right to mount';
+  await t.test('a reader cannot write', { skip }, async (t) => {
+    t.match(await run('db:ro', 'rm $QUORATE_VOLUME_DB/log'), { stderr: /Read-only file system/ });
+  });
   t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
   await client.nodes.undrain('w1');

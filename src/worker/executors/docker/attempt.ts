@@ -39,7 +39,7 @@ import {
   type NetworkMembership,
   refuseApplicationNetwork,
 } from './networks.js';
-import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
+import { findOtherWriter, identifyMounts, refuseOtherWriter, WRITES_LABEL } from './writers.js';
 import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
@@ -406,10 +406,9 @@ export class ContainerAttempt implements RunningAttempt {
     while (!signal.aborted) {
       const run = await applyPolicy(this.#run, policy, files.length > 0);
       if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
-      const writes = await identifyMounts([
-        ...getWritableMounts({ ...this.#assignment, run }),
-        ...this.#context.volumes.filter(({ readOnly }) => !readOnly),
-      ]);
+      const mounts = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
+      const written = this.#context.volumes.filter(({ readOnly }) => !readOnly);
+      const writes = [...mounts, ...(await identifyMounts(written))];
       let conflict = await findOtherWriter(docker, this.#assignment, writes);
       if (conflict === null && !signal.aborted) {
         const id = await this.#tryCreate(run, writes);
@@ -419,6 +418,9 @@ export class ContainerAttempt implements RunningAttempt {
         if (conflict === null) return id;
         await docker.remove(id);
       }
+      // A service never ends, so a job that waited for it would keep its slot for ever.
+      if (this.#assignment.instance === undefined)
+        await refuseOtherWriter(docker, this.#assignment, mounts);
       if (conflict !== null) this.#hooks.onWaiting?.(conflict);
       await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
     }

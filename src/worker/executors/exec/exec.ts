@@ -197,6 +197,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         mergeOutput: settings.mergeOutput,
         groups: group?.directories ?? [],
         bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
+        readOnlyPaths: allocated.volumes?.flatMap(({ path, readOnly }) => (readOnly ? path : [])),
       } satisfies Program;
       const prepared =
         readResults &&

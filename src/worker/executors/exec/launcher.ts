@@ -19,6 +19,8 @@ export interface Program {
   readonly groups: readonly string[];
   /** With a `user`: it keeps CAP_NET_BIND_SERVICE. Only a supervisor can arrange that. */
   readonly bindsLowPorts?: boolean | undefined;
+  /** Directories that it cannot change, if it has a supervisor that may mount. */
+  readonly readOnlyPaths?: readonly string[] | undefined;
 }
 
 export type OutputStream = 'stdout' | 'stderr';
@@ -30,7 +32,7 @@ export interface ProgramExit {
 }
 
 /** The phases of a start, in their order. group: join the control groups. */
-export type StartPhase = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
+export type StartPhase = 'fork' | 'group' | 'mount' | 'user' | 'chdir' | 'exec';
 
 /**
  * Why a program did not start. The process that was to become the program finds this out, as the

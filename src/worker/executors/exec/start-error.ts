@@ -23,6 +23,8 @@ export function explainStartError(program: Program, failure: StartFailure): Star
     return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
   if (phase === 'group')
     return toError(NOT_RUNNABLE, `its memory and processor time could not be limited (${code})`);
+  if (phase === 'mount')
+    return toError(NOT_RUNNABLE, `its volume could not be made read-only (${code})`);
   if (phase === 'user')
     return toError(
       NOT_RUNNABLE,

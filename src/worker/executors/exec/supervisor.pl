@@ -14,7 +14,8 @@
 #   run LENGTH    LENGTH bytes of fields follow, each ended by NUL: the working directory or empty;
 #                 the scratch directory; "UID GID GROUPS..." or empty; oom_score_adj; 1 if stderr
 #                 goes to stdout; the numbers of prctl and capset if it may bind ports below 1024,
-#                 or empty; the number of control groups; their directories; the number of
+#                 or empty; the number of control groups; their directories; the numbers of unshare
+#                 and mount; the number of read-only directories; their paths; the number of
 #                 variables; NAME=VALUE...; the program; its arguments
 #   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
 #                 from another one (tee, gzip)
@@ -27,7 +28,7 @@
 #   pause NUMBER  1 stops reading the output, and 0 continues
 # A response is a line:
 #   ready               the first response
-#   failed PHASE ERRNO   the program was not started; PHASE is fork, group, user, chdir or exec. If
+#   failed PHASE ERRNO   the program was not started; PHASE is a StartPhase of launcher.ts. If
 #                       the program's file was found, three fields follow: its path in hex;
 #                       `directory` or `file`; its interpreter in hex, or nothing
 #   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
@@ -255,11 +256,27 @@ sub keep_bind_capability {
   return syscall($capset + 0, $header, $sets) == 0 && syscall($prctl + 0, 47, 2, 10, 0, 0) == 0;
 }
 
+# Makes directories read-only for this process and its children, in a mount namespace of their own.
+# It does nothing without the right to mount. Returns success.
+sub mount_read_only {
+  my ($calls, @paths) = @_;
+  my ($unshare, $mount) = map { $_ + 0 } split ' ', $calls;
+  return 1 unless @paths && $mount && $^O eq 'linux';
+  # CLONE_NEWNS, and then MS_SLAVE | MS_REC, so that the machine does not see these mounts.
+  return 1 if syscall($unshare, 0x20000) || syscall($mount, 0, my $root = '/', 0, 0x84000, 0);
+  for my $path (@paths) {
+    # MS_BIND | MS_REC, and then MS_BIND | MS_REMOUNT | MS_NODEV | MS_NOSUID | MS_RDONLY.
+    return 0 if syscall($mount, $path, $path, 0, 0x5000, 0) || syscall($mount, 0, $path, 0, 0x1027, 0);
+  }
+  return 1;
+}
+
 # Replaces this process with the program. Returns the phase that failed, with its error in $!.
 sub exec_program {
-  my ($groups, $oom_score_adj, $bind_calls, $directory, @argv) = @_;
+  my ($groups, $read_only, $oom_score_adj, $bind_calls, $directory, @argv) = @_;
   write_file('/proc/self/oom_score_adj', $oom_score_adj);
   for (@$groups) { join_group($_) or return 'group' }
+  mount_read_only(@$read_only) or return 'mount';
   # The worker's directory can be below one that the user may not enter.
   chdir '/' if defined $uid;
   switch_user() && keep_bind_capability($bind_calls) or return 'user';
@@ -294,6 +311,8 @@ sub run {
   ($uid, $gid, @gids) = split ' ', $user;
   pop @rest;
   my @groups = splice @rest, 0, $groups;
+  my ($mount_calls, $paths) = splice @rest, 0, 2;
+  my @read_only = ($mount_calls, splice @rest, 0, $paths);
   my $count = shift @rest;
   my @environment = splice @rest, 0, $count;
   # The next worker on this machine reads from the process name which devices and volumes are in use.
@@ -314,7 +333,7 @@ sub run {
     open STDERR, '>&', $merge ? $stdout : $stderr;
     # Perl ignores SIGFPE.
     $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
-    my $phase = exec_program(\@groups, $oom_score_adj, $bind_calls, $directory, @rest);
+    my $phase = exec_program(\@groups, \@read_only, $oom_score_adj, $bind_calls, $directory, @rest);
     my @failure = ($phase, $! + 0);
     push @failure, describe_program($rest[0]) if $phase eq 'exec';
     syswrite $responses, "failed @failure\n";

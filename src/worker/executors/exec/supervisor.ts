@@ -30,6 +30,18 @@ const SYSCALLS: { readonly [arch: string]: readonly [prctl: number, capset: numb
   loong64: [167, 91],
 };
 
+/** The numbers of unshare(2) and mount(2). */
+const MOUNT_SYSCALLS: { readonly [arch: string]: string } = {
+  x64: '272 165',
+  arm64: '97 40',
+  arm: '337 21',
+  ia32: '310 21',
+  ppc64: '282 21',
+  s390x: '303 21',
+  riscv64: '97 40',
+  loong64: '97 40',
+};
+
 /** Shares all mounts but /proc with the host, so that tasks can mount and no disk is kept busy. */
 const NAMESPACE = [
   'unshare',
@@ -153,7 +165,9 @@ export class Supervisor implements ProcessLauncher {
     const calls =
       program.bindsLowPorts && user !== null ? (SYSCALLS[process.arch]?.join(' ') ?? '') : '';
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
-    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, calls, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
+    const { readOnlyPaths = [] } = program;
+    const mounts = [MOUNT_SYSCALLS[process.arch] ?? '', readOnlyPaths.length, ...readOnlyPaths];
+    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, calls, groups.length, ...groups, ...mounts, variables.length, ...variables, ...argv].join('\0')}\0`;
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 

@@ -1,4 +1,5 @@
 /** Every sync but LevelDB's own. All functions throw the errors of the file system. */
+import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { hasCode, isWindows } from './platform.js';
@@ -83,3 +84,7 @@ export class SyncedFile {
     fs.closeSync(this.#descriptor);
   }
 }
+
+/** Syncs all files of the file system that has `path` (syncfs(2)), where `sync` can do that. */
+export const syncFileSystem = (path: string): Promise<void> =>
+  new Promise((resolve) => execFile('sync', ['-f', path], () => resolve()));

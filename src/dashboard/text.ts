@@ -76,7 +76,7 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'queue.paused': 'is paused',
   'queue.active': 'is active',
   'queue.changed': 'was configured',
-  'cluster.paused': 'is paused: nothing starts',
+  'cluster.paused': 'is paused: no job starts',
   'cluster.active': 'is active',
   'schedule.active': 'is active',
   'schedule.paused': 'is paused',

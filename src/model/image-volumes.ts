@@ -16,14 +16,13 @@ const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/,
 const trimPath = (path: string): string => path.split('/').filter(Boolean).join('/');
 
 /** The paths at which a container has volumes and mounts. */
-export const listTargets = ({ task }: InstanceTemplate): string[] =>
+const listTargets = ({ task }: InstanceTemplate): string[] =>
   [...volumesOf(task), ...((task.run.type === 'container' && task.run.mounts) || [])].flatMap(
     ({ target }) => target ?? [],
   );
 
 /**
- * Lists each VOLUME of the image at which the template mounts nothing. A mount above it does not
- * help, because the engine covers it with a volume of its own. Only a node sees the image, so this
+ * Lists each VOLUME of the image that lies in no volume or mount. Only a node sees the image, so this
  * relies on the latest version with the same repository that has run.
  */
 export function listUnkeptPaths({ versions }: Service, template: InstanceTemplate): string[] {
@@ -36,11 +35,13 @@ export function listUnkeptPaths({ versions }: Service, template: InstanceTemplat
       withoutTag(other.run.image) === withoutTag(run.image),
   );
   const targets = listTargets(template).map(trimPath);
-  return (known?.imageVolumes ?? []).filter((path) => !targets.includes(trimPath(path)));
+  return (known?.imageVolumes ?? []).filter(
+    (path) => !targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`)),
+  );
 }
 
 export const describeUnkeptPath = (path: string): string =>
-  `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, save what is there now, and add a volume with exactly that target`;
+  `its image has a VOLUME at ${path}, whose data is lost at each update or restart: to keep it, save what is there now, and add a volume with that target`;
 
 export const listImageVolumeWarnings = (
   service: Service,

@@ -1,6 +1,6 @@
 /** What a worker does with the images of a real engine. */
 import { execSync } from 'node:child_process';
-import { writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
@@ -20,7 +20,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
   const cluster = await TestCluster.start(t, {
     managers: 1,
     workers: ['w1'],
-    workerArgs: ['--docker-host', engine.socket],
+    workerArgs: ['--docker-host', engine.socket, '--volumes', join(folder, 'volumes')],
   });
   const { client, local } = cluster;
   /** Returns the id of the image. */
@@ -34,7 +34,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
   const idle = { network: 'none', command: ['sleep', '1000'], update: { minHealthyTime: 0 } };
 
   await t.test('data that would be lost is named, and a migration cannot write', async (t) => {
-    build('database', 'VOLUME /data/ /lib/db');
+    build('database', 'VOLUME /data/ /data/kept /lib/db');
     const apply = (more: object, ...flags: string[]) => {
       const db = {
         ...idle,
@@ -78,6 +78,41 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     const { result } = await client.waitFor(id, LIMIT);
     return `${result?.output ?? ''}${result?.error ?? ''}`;
   };
+
+  await t.test('a volume gets the files of the image, and keeps a VOLUME below it', async (t) => {
+    const shell = (cwd: string, script: string) => `${execSync(script, { cwd })}`.trim();
+    shell(
+      join(engine.folder, 'image'),
+      `mkdir -p site/lib/db; ln -s site www; cd site; echo page > index; echo seed > lib/db/rows
+      ln index hard; ln -s index soft; mkfifo pipe; chown -R 70:71 .; chmod 4750 index`,
+    );
+    build('site', 'VOLUME /site/lib/db /site/new/logs');
+    const append = 'cd /site; echo row >> lib/db/rows; echo > new/logs/a; cat soft lib/db/rows';
+    const run = (name: string, script: string, use: object = {}) =>
+      runScript('site', script, {}, { volumes: [{ name, target: '/site', ...use }] });
+    t.equal(await run('site', `${append}; echo own > index`), 'page\nseed\nrow\n');
+    t.equal(await run('site', append), 'own\nseed\nrow\nrow\n');
+    const data = join(folder, 'volumes', 'site', 'data');
+    t.equal(
+      shell(data, 'echo * new/logs/* $(stat -c %u:%g . lib/db) $(stat -c %u,%a,%h hard)'),
+      'hard index lib new soft new/logs/a 70:71 70:71 70,750,2',
+    );
+
+    // This is what a crash during the copy leaves.
+    shell(data, 'rm -r ../owned lib soft; : > index; : > ../.quorate-filling-e3b0c442');
+    t.equal(await run('site', append), 'page\nseed\nrow\n');
+    shell(data, 'rm ../owned; echo mine > index');
+    t.equal(await run('site', 'cat /site/index'), 'mine\n', 'files put there by hand stay');
+    shell(data, 'rm -r lib; ln -s new lib');
+    t.match(await run('site', 'true'), /lib is a link/);
+    t.equal(await run('linked', 'cat /www/index', { target: '/www' }), 'page\n');
+
+    const mounts = [{ source: temporary(t), target: '/site' }] as const;
+    shell(mounts[0].source, 'chmod 755 .');
+    const script = 'echo row >> /site/lib/db/rows; echo > /site/new/logs/a';
+    t.equal(await runScript('site', script, { mounts, user: '70' }), '');
+    t.equal(readFileSync(join(mounts[0].source, 'lib/db/rows'), 'utf8'), 'seed\nrow\n');
+  });
 
   await t.test('a task cannot write to the mount of a service', async (t) => {
     const mount = { source: temporary(t), target: '/data' };

@@ -216,6 +216,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   t.teardown(() => engine.close());
   const { client, at, start, stop, untilLog } = await startCluster(t, [
     ...['--docker-host', engine.socket, '--allow-user', '0', '--allow-user', '1000:1001'],
+    ...['--allow-mount', temporary(t)],
   ]);
   await start('w1');
   await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
@@ -240,6 +241,14 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   await untilLog('w1', 'start stop task');
   t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
   await client.waitFor(writer, LIMIT);
+
+  engine.docker('create', '--name', 'plain', IMAGE);
+  engine.docker('commit', '--change', 'VOLUME /v/rows', 'plain', IMAGE);
+  await client.waitFor(await run('echo kept > /v/rows/a', false), LIMIT);
+  t.equal(fs.readFileSync(at('w1', 'db', 'data', 'rows', 'a'), 'utf8'), 'kept\n');
+  t.match((await client.waitFor(await run('true', true), LIMIT)).result, {
+    error: /VOLUME \/v\/rows would hide a part of \/v.*not its only writer/,
+  });
 });
 
 t.test(

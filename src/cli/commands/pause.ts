@@ -12,7 +12,7 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
 export const command = (): Command =>
   createPauseCommand(
     'pause',
-    'Stop starting tasks in the whole cluster. Running tasks continue, and new ones wait. For one queue, use quorate queues pause.',
+    'Stop starting tasks in the whole cluster. Running tasks continue, and new ones wait. Services are not affected. For one queue, use quorate queues pause.',
   );
 
 function formatPauses({ paused }: PausesResponse): string {

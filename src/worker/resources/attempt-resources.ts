@@ -36,6 +36,8 @@ export interface AttemptResources {
   readonly files?: ReadonlyMap<string, string>;
   /** `path` is the directory on this machine, and `localName` its name in its application. */
   readonly volumes?: readonly (VolumeUse & { readonly path: string; readonly localName: string })[];
+  /** With `volumes`: the user of the node's programs, or null for the worker's own. */
+  readonly execUser?: UserIds | null;
   /** Only for an exclusive attempt. The executor must see to it that nothing runs after its end. */
   readonly lease?: SharedLease;
   /** Only for an instance of a service. */
@@ -98,4 +100,9 @@ export function resolveConfig(config: RunConfig, resources: AttemptResources, fi
     content: resources.files?.get(target) ?? fill(content),
   }));
   return { fill, files };
+}
+
+export interface UserIds {
+  readonly uid: number;
+  readonly groups: readonly number[];
 }

@@ -200,13 +200,16 @@ export function openTo(path: string, user: { name: string; uid: number; gid: num
   }
 }
 
+/** Whether the volume with this data directory has been given to a writer. */
+export const hasOwner = (path: string): boolean =>
+  fs.lstatSync(join(dirname(path), 'owned'), { throwIfNoEntry: false }) !== undefined;
+
 /** Gives a volume's data directory to its first writer. Later calls change nothing. */
 export async function setOwnerOnce(
   path: string,
   getOwner: () => Promise<{ readonly uid: number; readonly gid: number }>,
 ): Promise<void> {
-  const marker = join(dirname(path), 'owned');
-  if (fs.lstatSync(marker, { throwIfNoEntry: false })) return;
+  if (hasOwner(path)) return;
   const { uid, gid } = await getOwner();
   try {
     fs.chownSync(path, uid, gid);
@@ -214,5 +217,5 @@ export async function setOwnerOnce(
     // Only root can give a directory away. Its parent keeps the other users of the machine out.
     fs.chmodSync(path, 0o777);
   }
-  fs.writeFileSync(marker, '');
+  fs.writeFileSync(join(dirname(path), 'owned'), '');
 }

@@ -231,7 +231,11 @@ export class Volumes {
       closers = written.map((each) =>
         this.generations.open(this.#findOwn(each) ?? each, assignment.epoch),
       );
-      run = executor.start(assignment, hooks, { ...resources, volumes });
+      run = executor.start(assignment, hooks, {
+        ...resources,
+        volumes,
+        execUser: this.#options.execUser,
+      });
       const outcome = await run.done;
       leftover = run.leftover?.() ?? null;
       return outcome;

@@ -6,6 +6,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { ALL_SERVICES, ALL_TASKS } from '../../../src/cluster/state/queues/paused.js';
 import t, { type Test } from '../../exact-tap.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { createHttpTransport, download } from '../../../src/client/http-call.js';
@@ -177,7 +178,7 @@ t.test(
     );
     t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
     t.ok(next.replica.state.session >= session + 2 ** 40);
-    t.same([...next.replica.state.paused.keys()].length, 1);
+    t.same([...next.replica.state.paused.keys()], [ALL_SERVICES, ALL_TASKS]);
     hold = false;
     await client.submit({ id: 'new', run });
     for (const id of ['running', 'waiting', 'new'])

@@ -40,6 +40,8 @@ import {
   refuseApplicationNetwork,
 } from './networks.js';
 import { findOtherWriter, identifyMounts, refuseOtherWriter, WRITES_LABEL } from './writers.js';
+import { prepareMounts } from './image-mounts.js';
+import type { ExecUser } from '../exec/exec-user.js';
 import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
@@ -91,6 +93,8 @@ export interface AttemptContext {
   fill(text: string): string;
   /** Its volumes. The policy for mounts does not apply to them. */
   readonly volumes: readonly Mount[];
+  /** The user of the node's programs, if it has volumes and that is not the worker's own. */
+  readonly execUser: ExecUser | null;
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
@@ -340,28 +344,53 @@ export class ContainerAttempt implements RunningAttempt {
     }
   }
 
-  /** Only for a `beforeRollout`, which is the one task with a service's config that starts. */
+  /** That is the one task with a service's config that starts. */
+  get #isBeforeRollout(): boolean {
+    const { config, instance, preflight } = this.#assignment;
+    return config !== undefined && instance === undefined && !preflight;
+  }
+
   async #createMountPoints(id: string): Promise<void> {
-    const { config, instance, preflight, epoch } = this.#assignment;
-    if (config === undefined || instance !== undefined || preflight) return;
-    const { docker, volumes, labels } = this.#context;
+    if (!this.#isBeforeRollout) return;
+    const { docker, volumes } = this.#context;
     const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles];
     for (const volume of volumes)
       await createMountPoints(docker, volume, mounts, async () => {
         const { Image, Config } = await docker.inspect(id);
-        const name = `quorate-${epoch}.${id.slice(0, 12)}.mount-points`;
-        await docker.remove(name);
-        return docker.create(name, {
-          Image,
-          User: Config.User,
-          Cmd: ['unused'],
-          Labels: { ...labels, [WRITES_LABEL]: '[]' },
-          HostConfig: {
-            NetworkMode: 'none',
-            Mounts: [{ Type: 'bind', Source: volume.source, Target: volume.target }],
-          },
-        });
+        return this.#createHelper(Image, Config.User ?? '', volume);
       });
+  }
+
+  /** Creates a container that is never started, to read the image or to write to one mount. */
+  async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
+    const { docker, labels, containerName } = this.#context;
+    const name = `${containerName}.${mount === null ? 'reader' : 'writer'}`;
+    await docker.remove(name);
+    return docker.create(name, {
+      Image: image,
+      User: user,
+      Cmd: ['unused'],
+      Labels: { ...labels, [WRITES_LABEL]: '[]', [NETWORK_LABEL]: '', [ADDRESS_LABEL]: '' },
+      HostConfig: {
+        NetworkMode: 'none',
+        Mounts:
+          mount === null ? [] : [{ Type: 'bind', Source: mount.source, Target: mount.target }],
+      },
+    });
+  }
+
+  async #withImageMounts(run: ContainerRun): Promise<ContainerRun> {
+    if (this.#assignment.preflight) return run;
+    const { image, user, mounts = [] } = run;
+    const added = await prepareMounts({
+      ...this.#context,
+      image,
+      mounts,
+      signal: this.#preparing.signal,
+      isBeforeRollout: this.#isBeforeRollout,
+      createHelper: (mount) => this.#createHelper(image, user ?? '', mount),
+    });
+    return { ...run, mounts: [...mounts, ...added] };
   }
 
   async #reportStart(id: string): Promise<void> {
@@ -434,7 +463,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#context.images.use(run.image);
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
-      const joined = await this.#joinNetwork({ ...run, image });
+      const joined = await this.#joinNetwork(await this.#withImageMounts({ ...run, image }));
       return await this.#withNetwork(() =>
         docker.create(containerName, this.#buildCreateRequest(joined, writes)),
       );

@@ -210,16 +210,23 @@ export class DockerClient {
     );
   }
 
+  /** Like `extract`, but it keeps the owners of the archive on any engine, and has no timeout. */
+  async extractUntil(id: string, archive: Readable, path: string, abortSignal: AbortSignal) {
+    const options = { path, abortSignal, copyUIDGID: false };
+    await this.#request((docker) => docker.getContainer(id).putArchive(archive, options), null);
+  }
+
   /** Passes a path of a container to `read`, as a tar archive. Returns null if it does not exist. */
   readArchive<Result>(
     id: string,
     path: string,
     read: (archive: Readable) => Promise<Result>,
+    timeoutMs: number | null = TIMEOUT_MS,
   ): Promise<Result | null> {
     return this.#request(async (docker, abortSignal) => {
       const archive = (await docker.getContainer(id).getArchive({ path, abortSignal })) as Readable;
       return read(archive).finally(() => archive.destroy());
-    }).catch((error) => ignoreStatus(404)(error) ?? null);
+    }, timeoutMs).catch((error) => ignoreStatus(404)(error) ?? null);
   }
 
   hasNetwork(name: string): Promise<boolean> {
@@ -498,6 +505,7 @@ export class DockerClient {
           );
       });
     } catch (error) {
+      if (error instanceof DockerApiError) throw error;
       const { statusCode, message } = error as Error & { readonly statusCode?: number };
       // dockerode's prefix guesses the reason from the status, such as "no such container" for a
       // missing network.

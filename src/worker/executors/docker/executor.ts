@@ -179,6 +179,7 @@ export class ContainerExecutor implements Executor {
         readOnly,
         shared,
       })),
+      execUser: resources.execUser ?? null,
       ports: resources.instance?.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });

@@ -1,11 +1,6 @@
-import { isWithin } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../../../model/alert.js';
-import {
-  describeUnkeptPath,
-  listTargets,
-  listUnkeptPaths,
-} from '../../../../model/image-volumes.js';
+import { describeUnkeptPath, listUnkeptPaths } from '../../../../model/image-volumes.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import { getVersion } from '../../../../model/service.js';
 
@@ -14,7 +9,7 @@ const RECENT_MS = 3_600_000;
 
 /**
  * Names the services that do not keep a VOLUME of their image. It may hold only a cache, so the alert
- * ends an hour after the version was made, unless the VOLUME hides a part of a volume or mount.
+ * ends an hour after the version was made.
  */
 export function computeImageVolumeAlerts(
   state: ClusterState,
@@ -27,11 +22,8 @@ export function computeImageVolumeAlerts(
     .flatMap((service) => {
       const { id } = service;
       const { template, createdAt } = getVersion(service);
-      const paths = listUnkeptPaths(service, template);
-      const path =
-        paths.find((each) => listTargets(template).some((target) => isWithin(each, target))) ??
-        (nowMs - createdAt < RECENT_MS ? paths[0] : undefined);
-      if (path === undefined) return [];
+      const [path] = listUnkeptPaths(service, template);
+      if (path === undefined || nowMs - createdAt >= RECENT_MS) return [];
       const text = `Service ${id}: ${describeUnkeptPath(path)}.`;
       return createAlert('imageVolumeNotKept', id, text, `services/${id}`);
     })

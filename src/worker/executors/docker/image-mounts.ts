@@ -1,0 +1,135 @@
+/* What an image means for a container's mounts (docs/decisions/services.md#volumes-and-images). */
+import { createHash } from 'node:crypto';
+import { lstat, opendir, rm, writeFile } from 'node:fs/promises';
+import { dirname, join, posix } from 'node:path';
+import { syncDirectorySync, syncFileSystem } from '../../../../system/sync.js';
+import { isWithin } from '../../../cluster/queries/services.js';
+import type { Mount } from '../../../model/model.js';
+import { hasOwner, setOwnerOnce } from '../../resources/volume-store.js';
+import type { ExecUser } from '../exec/exec-user.js';
+import { DockerApiError } from './client.js';
+import { copyImageFiles, type ImageSource } from './image-files.js';
+import { type ContainerPolicy, PolicyError } from './policy.js';
+
+export interface ImageMountOptions extends ImageSource {
+  readonly image: string;
+  readonly volumes: readonly Mount[];
+  readonly mounts: readonly Mount[];
+  readonly policy: ContainerPolicy;
+  readonly execUser: ExecUser | null;
+  /** It has its volumes read-only, but prepares them for the instance that follows. */
+  readonly isBeforeRollout: boolean;
+}
+
+/**
+ * Fills new volumes from the image. Returns a further mount for each VOLUME that lies below a volume
+ * or mount, where the engine would else put a temporary one. Throws PolicyError, and engine errors.
+ */
+export async function prepareMounts(options: ImageMountOptions): Promise<Mount[]> {
+  const { docker, image, volumes, mounts, policy, isBeforeRollout } = options;
+  if (volumes.length + mounts.length === 0) return [];
+  const { Id, Config } = await docker.inspectImage(image);
+  if (Id === undefined) throw new DockerApiError(404, `no such image: ${image}`);
+  const fills = (mount: Mount) => !mount.readOnly || (isBeforeRollout && volumes.includes(mount));
+  for (const volume of volumes.filter(fills))
+    await inTurn(volume.source, async () => {
+      if (hasOwner(volume.source)) return;
+      const owner = await fill(options, volume, posix.resolve(volume.target));
+      if (owner && (owner.uid !== 0 || !volume.readOnly))
+        await setOwnerOnce(volume.source, async () => owner);
+    });
+  const innermostFirst = [...volumes, ...mounts].sort((a, b) => b.target.length - a.target.length);
+  const paths = Object.keys(Config?.Volumes ?? {}).map((path) => posix.resolve('/', path));
+  const added: Mount[] = [];
+  for (const target of new Set(paths.sort())) {
+    const outer = innermostFirst.find((each) => isWithin(target, each.target));
+    const name = outer && posix.relative(outer.target, target);
+    if (!outer || !name) continue;
+    // The engine follows links in a source. So unless tasks may mount anything, nobody else may be
+    // able to swap this directory for one. For a mount, the worker's operator has accepted that risk.
+    const isGuarded = policy.mounts !== null && volumes.includes(outer);
+    const check = () => checkPath(outer, name, isGuarded ? options.execUser : null);
+    await check();
+    if (fills(outer)) await inTurn(outer.source, () => fill(options, outer, target));
+    if (isGuarded && isBeforeRollout) continue;
+    if (isGuarded && (outer.readOnly || outer.shared))
+      throw refuse(outer, name, 'this container is not its only writer');
+    if (await check()) added.push({ ...outer, source: join(outer.source, name), target });
+  }
+  return added;
+}
+
+const refuse = ({ target }: Mount, name: string, reason: string): PolicyError =>
+  new PolicyError(
+    'mountNotAllowed',
+    `the image's VOLUME ${posix.join(target, name)} would hide a part of ${target}, and cannot be kept there because ${reason}: choose another target, or add a volume with exactly that one`,
+  );
+
+/** Whether the subdirectory exists. Throws if its path has a link, or `user` could put one there. */
+async function checkPath(mount: Mount, name: string, user: ExecUser | null): Promise<boolean> {
+  let path = mount.source;
+  for (const part of name.split('/')) {
+    const { uid, gid, mode } = await lstat(`${path}/`);
+    if (user && (uid === user.uid || mode & (user.groups.includes(gid) ? 0o020 : 0o002)))
+      throw refuse(mount, name, 'the programs of this node can write above it');
+    path = join(path, part);
+    const stats = await lstat(path).catch(ignore('ENOENT'));
+    if (stats === null) return false;
+    if (!stats.isDirectory()) throw refuse(mount, name, `${part} is a link or a file`);
+  }
+  return true;
+}
+
+/**
+ * Copies the image's files into a directory that is empty or missing, and returns its owner; else
+ * null. A marker exists until they are durable, so that a copy which was interrupted is repeated.
+ */
+async function fill(options: ImageMountOptions, mount: Mount, path: string) {
+  const isVolume = options.volumes.includes(mount);
+  const name = posix.relative(mount.target, path);
+  const directory = join(mount.source, name);
+  const folder = isVolume ? dirname(mount.source) : mount.source;
+  const key = createHash('sha256').update(name).digest('hex').slice(0, 8);
+  const marker = join(folder, `.quorate-filling-${key}`);
+  if ((await lstat(marker).catch(ignore('ENOENT'))) === null) {
+    if (!(await isEmpty(directory))) return null;
+    // A worker without root may not be able to write to a mount.
+    const written = await writeFile(marker, '', { flag: 'wx' }).catch(ignore('EACCES'));
+    if (written !== null) syncDirectorySync(folder);
+  }
+  const owner = await copyImageFiles(
+    options,
+    mount,
+    path,
+    isVolume || options.policy.users === null,
+  );
+  if (!(await isEmpty(directory))) await syncFileSystem(folder);
+  await rm(marker, { force: true });
+  syncDirectorySync(folder);
+  return owner;
+}
+
+/** A directory that the worker may not read counts as used. */
+async function isEmpty(path: string): Promise<boolean> {
+  try {
+    for await (const _ of await opendir(path)) return false;
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ENOENT';
+  }
+}
+
+const ignore = (code: string) => (error: NodeJS.ErrnoException) => {
+  if (error.code !== code) throw error;
+  return null;
+};
+
+/** The last copy into each directory that is under way or waits. */
+const turns = new Map<string, Promise<unknown>>();
+
+/** Writers that share a directory start together, and none may run while another fills it. */
+async function inTurn(path: string, work: () => Promise<unknown>): Promise<void> {
+  const turn = turns.get(path)?.then(work, work) ?? work();
+  turns.set(path, turn);
+  await turn.finally(() => turns.get(path) === turn && turns.delete(path));
+}

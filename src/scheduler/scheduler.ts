@@ -13,6 +13,7 @@ import { NodeIndex } from './node-index.js';
 import { TaskOrder } from './order.js';
 import { takesOneSlot } from './packing.js';
 import { Pass, type PassContext, type Placement } from './pass.js';
+import { Offers } from './offers.js';
 import { EMPTY_PLAN, planQuarantined, type QuarantinePlan } from './quarantine.js';
 import { type Opening, type Reservation, Reservations } from './reservations.js';
 
@@ -38,6 +39,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly nodes: NodeIndex;
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
+  readonly offers: Offers;
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
   readonly excluding = new Set<SchedulingClass>();
   exclusionsChangedAt = 0;
@@ -53,6 +55,9 @@ export class Scheduler implements PlacementObserver, PassContext {
   /** Nodes that a quarantine closes. It can end without an event. */
   readonly #quarantined = new Set<NodeEntry>();
 
+  /** The same for an offer. */
+  readonly #offered = new Set<NodeEntry>();
+
   /** Without `attach`, it is good for one pass only. */
   constructor(state: ClusterState, options: SchedulerOptions = {}) {
     const { inFlight = new InFlight(), isConnected = () => true } = options;
@@ -61,6 +66,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.isConnected = isConnected;
     this.budget = options.budget ?? DEFAULT_BUDGET;
     this.nodes = new NodeIndex(state, isConnected);
+    this.offers = new Offers(state);
     this.classes = new ClassIndex(state, this.nodes);
     this.reservations = new Reservations(state, this.nodes, inFlight, isConnected, (indexed) =>
       this.classes.nodeOpened(indexed, -1),
@@ -95,6 +101,7 @@ export class Scheduler implements PlacementObserver, PassContext {
 
   exclusionsChanged(): void {
     this.#exclusionsVersion = -1;
+    this.offers.placesChanged();
   }
 
   queueOpened(name: string | null): void {
@@ -140,6 +147,10 @@ export class Scheduler implements PlacementObserver, PassContext {
     const opened: Opening[] = [];
     this.hasMore = true;
     for (const node of this.#quarantined) this.#changedNodes.add(node);
+    if (this.#offered.size > 0) {
+      for (const node of this.#offered) this.#changedNodes.add(node);
+      this.#offered.clear();
+    }
     // Placing before everything is read would ignore priorities.
     if (!this.#readNodes(nowMs, opened)) return [];
     this.#reviewExclusions(nowMs, opened);
@@ -184,8 +195,10 @@ export class Scheduler implements PlacementObserver, PassContext {
         pairs.some((pair) => pair.node === node);
       if (isQuarantined) this.#quarantined.add(node);
       else this.#quarantined.delete(node);
-      const isClosed = isQuarantined || !this.isConnected(node.id);
       const load = this.inFlight.usedBy(node);
+      const isOffered = this.offers.update(node, load, nowMs);
+      if (isOffered) this.#offered.add(node);
+      const isClosed = isQuarantined || isOffered || !this.isConnected(node.id);
       const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
       const indexed = this.nodes.get(node);
       if (indexed === undefined || isClosed) continue;

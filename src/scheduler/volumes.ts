@@ -1,15 +1,17 @@
 import { findEligibleNodes, getInstanceLoad } from '../cluster/queries/services.js';
 import { findCopy, hasForeign } from '../cluster/queries/volumes.js';
 import type { NodeLoad, Requirements } from '../cluster/state/entries.js';
-import { addUsage, canPlace } from '../cluster/state/fit.js';
+import { addUsage, canEverFit, canPlace } from '../cluster/state/fit.js';
+import { sumInstances } from '../cluster/state/kept-room.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { CommandOf } from '../model/command.js';
 import type { NodeId, TaskId } from '../model/ids.js';
-import { NO_VOLUMES, type StoredRun } from '../model/model.js';
+import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../model/model.js';
 import { isLow, type NodeUsage } from '../model/node-usage.js';
 import { inScope } from '../model/scope.js';
 import { getDataNodeIds, getVersion, type Service, toInstanceSpec } from '../model/service.js';
 import { MAX_VOLUMES, volumesOf } from '../model/volume.js';
+import { NO_CHANGE } from './services/reconcile.js';
 import type { ServiceContext } from './services/spread.js';
 import { createSpec, withOptions } from '../model/spec.js';
 
@@ -22,6 +24,8 @@ const CREATE_TIMEOUT_MS = 10_000;
 /** Each looks at every node. */
 const MAX_DEMANDS_PER_PASS = 16;
 
+type VolumeCommand = CommandOf<'createVolume'> | CommandOf<'reconcileService'>;
+
 /** A service, or a class of due jobs, that mounts volumes. */
 interface Demand {
   readonly needed: Requirements;
@@ -32,7 +36,7 @@ interface Demand {
  * Chooses the node for the new volumes of one writer. A task is placed only when its volumes exist,
  * so a creation that fails has cost no data. `pass` counts the calls, so that writers take turns.
  */
-export function planVolumes(context: Context, pass: number): CommandOf<'createVolume'>[] {
+export function planVolumes(context: Context, pass: number): VolumeCommand[] {
   const { state, nowMs } = context;
   const { byName } = state.volumes;
   if (!state.settings.autoCreateVolumes) return [];
@@ -49,11 +53,51 @@ export function planVolumes(context: Context, pass: number): CommandOf<'createVo
   for (let turn = 0; turn < Math.min(open.length, MAX_DEMANDS_PER_PASS); turn++) {
     const demand = open[(pass * MAX_DEMANDS_PER_PASS + turn) % open.length] as Demand;
     const names = getNew(demand);
-    const nodeId = chooseNode(context, demand, names, demands);
-    if (nodeId !== undefined)
-      return names.map((id) => ({ type: 'createVolume', id, nodeId, isPinned: false }));
+    const commands = planWriter(state, demand, names, rankNodes(context, demand, names, demands));
+    if (commands.length > 0) return commands;
   }
   return [];
+}
+
+/** A volume binds its writer. So with a choice of nodes, it waits for the first that has room. */
+function planWriter(
+  state: ClusterState,
+  { needed, service }: Demand,
+  names: readonly string[],
+  nodes: readonly NodeEntry[],
+): VolumeCommand[] {
+  const [node] = nodes;
+  if (node === undefined) return [];
+  const nodeId = node.id;
+  const create = names.map(
+    (id) => ({ type: 'createVolume', id, nodeId, isPinned: false }) as const,
+  );
+  const isDecided = nodes.length === 1 || hasRoom(state, node, withoutVolumes(needed), service);
+  if (service === undefined) {
+    // A job competes with other jobs only once its volume exists, and they would take all room.
+    const isContested = (each: NodeEntry): boolean =>
+      [...state.queues.active].some((other) => other.placeable > 0 && canEverFit(each, other));
+    return isDecided || nodes.every(isContested) ? create : [];
+  }
+  const { id, revision, replicas, places = [] } = service;
+  const change = { ...NO_CHANGE, newPlaces: [nodeId] };
+  const place = { type: 'reconcileService', id, revision, change } as const;
+  const hasPlace = state.services.placesOn(nodeId).has(id);
+  // A service that has a place or a volume on another node would not get a place here.
+  const canWait =
+    hasPlace || (places.length === 0 && names.every((name) => !state.volumes.byName.has(name)));
+  if (!isDecided && replicas && canWait) return hasPlace ? [] : [place];
+  return !hasPlace && places.some(({ awaited }) => awaited) ? [...create, place] : create;
+}
+
+const withoutVolumes = ({ run, options }: Requirements): TaskSpec =>
+  withOptions(createSpec('' as TaskId, run as StoredRun), { ...options, volumes: NO_VOLUMES });
+
+/** Whether the writer fits on the node now, or can have the room of its service there. */
+function hasRoom(state: ClusterState, node: NodeEntry, spec: TaskSpec, service?: Service): boolean {
+  const place = service && state.services.placesOn(node.id).get(service.id);
+  if (place && (!place.awaited || sumInstances(node).has(service.id))) return true;
+  return canPlace(node, spec);
 }
 
 function listDemands({ services, queues }: ClusterState): Demand[] {
@@ -69,19 +113,17 @@ function listDemands({ services, queues }: ClusterState): Demand[] {
   return demands;
 }
 
-function chooseNode(
+/** The nodes that could get the volumes, the best first. */
+function rankNodes(
   { state, isConnected, usage }: Context,
   { needed, service }: Demand,
   names: readonly string[],
   demands: readonly Demand[],
-): NodeId | undefined {
+): NodeEntry[] {
   const getHome = (name: string) => state.volumes.byName.get(name)?.nodeId;
   const others = needed.options.volumes.filter(({ name }) => !names.includes(name));
   const dataNodeIds = service ? getDataNodeIds(service, getVersion(service)) : [];
-  const rest = withOptions(createSpec('' as TaskId, needed.run as StoredRun), {
-    ...needed.options,
-    volumes: NO_VOLUMES,
-  });
+  const rest = withoutVolumes(needed);
   // The volume binds its writer to the node, so services that will start there count too.
   const starting = demands.filter((each) => {
     if (each.service === undefined || each.service === service) return false;
@@ -113,7 +155,8 @@ function chooseNode(
   const count = ({ id }: { readonly id: NodeId }): number => counts.get(id) ?? 0;
   for (const { nodeId: id } of state.volumes.byName.values()) counts.set(id, count({ id }) + 1);
   const rank = (node: NodeEntry): number =>
-    state.services.placesOn(node.id).has(service?.id ?? '') ? 0 : canPlace(node, rest) ? 1 : 2;
+    2 * Number(!hasRoom(state, node, rest, service)) +
+    Number(!state.services.placesOn(node.id).has(service?.id ?? ''));
   // A nearly full disk is the last resort, so a better node is awaited while it reconnects.
   const getDisk = ({ id }: NodeEntry) => usage.get(id)?.disks.volumes;
   const roomy = nodes.filter((node) => !isLow(getDisk(node)));
@@ -123,5 +166,5 @@ function chooseNode(
     .sort(
       (a, b) =>
         free(b) - free(a) || rank(a) - rank(b) || count(a) - count(b) || a.session - b.session,
-    )[0]?.id;
+    );
 }

@@ -138,7 +138,7 @@ function listNeeds(service: Service, all: readonly ObservedInstance[]): Need[] {
 
 /** How many instances, up to `max`, belong on the node and fit there once its jobs have ended. */
 function countFitting(
-  { volumes }: ClusterState,
+  { volumes, settings }: ClusterState,
   service: Service,
   { nodeId, node, before }: Pick<Site, 'nodeId' | 'node' | 'before'>,
   { version, spec, amounts }: Need,
@@ -147,7 +147,10 @@ function countFitting(
   const { replicas } = version.settings;
   const dataNodeIds = getDataNodeIds(service, version).slice(0, replicas ?? 0);
   if (dataNodeIds.length === replicas && !dataNodeIds.includes(nodeId)) return 0;
-  const uses = spec.options.volumes;
+  // A writer collects its room before its volume is created.
+  const uses = spec.options.volumes.filter(
+    ({ name, readOnly }) => volumes.byName.has(name) || readOnly || !settings.autoCreateVolumes,
+  );
   if (uses.some(({ name }) => volumes.byName.get(name)?.nodeId !== nodeId)) return 0;
   // A removed node may return, and a replica with data there waits for that.
   const hasData = uses.length > 0 || dataNodeIds.includes(nodeId);

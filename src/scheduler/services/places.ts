@@ -10,6 +10,7 @@ import {
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
+import { findUnboundReplica, hasRoomInstead } from '../offers.js';
 import { getMaxStarts } from './plan.js';
 import { Room } from './room.js';
 import { type ServiceContext, Spread } from './spread.js';
@@ -60,5 +61,10 @@ export function planPlaces(context: ServiceContext, service: Service): NodeId[] 
     if (spread.nodes.length === 0) break;
     added.push(spread.pin(new Set()).nodeId as NodeId);
   }
-  return added;
+  // A place that has its room replaces one that waits for it.
+  const unbound = added.length === 0 ? findUnboundReplica(state, service) : null;
+  if (unbound === null) return added;
+  spread.nodes = spread.nodes.filter((node) => hasRoomInstead(state, node, unbound));
+  const sooner = spread.findNode(new Set());
+  return sooner === null ? [] : [sooner.id];
 }

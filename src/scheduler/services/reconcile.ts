@@ -63,7 +63,7 @@ function planApplicationMove({ state, isConnected, hasLowDisk }: ServiceContext,
   return findApplicationMove(state, service, (id) => isConnected(id) && !hasLowDisk(id)) ?? best;
 }
 
-const NO_CHANGE: ServiceChange = {
+export const NO_CHANGE: ServiceChange = {
   stop: [],
   minHealthy: 0,
   forget: [],

@@ -29,6 +29,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         // A slowed node is offered only to the first task of a class.
         isPaced(state, task, node) ||
         isPausedFor(state, task, node) ||
+        scheduler.offers.has(node, nowMs) ||
         quarantine.reserved?.node === node
       )
         continue;

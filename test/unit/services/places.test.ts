@@ -298,3 +298,45 @@ t.test(
     ]);
   },
 );
+
+const MOUNTED = { image: 'db', mounts: [{ source: '/srv', target: '/data' }], update };
+const EXCLUSIVE = { exclusive: true, update };
+for (const [kind, given] of Object.entries({ volume: DB, mount: MOUNTED, lease: EXCLUSIVE }))
+  t.test(`a replica with a ${kind} gets the node that has room first`, async (t) => {
+    for (const winner of ['awaited', 'other']) {
+      const definition = { ...given, resources: { slots: 2 } };
+      const c = await open(given === EXCLUSIVE ? { s: definition } : {}, ['a', 'a', 'a']);
+      await c.call('drainNode', { params: { id: 'w1' } });
+      await c.apply('s', definition);
+      await c.elapse(8000);
+      const getPlaces = () => c.state.services.byId.get('s')?.places;
+      const awaited = getPlaces()?.at(-1)?.nodeId as string;
+      const other = awaited === 'w2' ? 'w3' : 'w2';
+      await endJob(c, awaited);
+      await endJob(c, other);
+      t.same([listJobs(c, awaited).length, listJobs(c, other).length], [2, 3], 'one node collects');
+      const worker = c.workers.get(winner === 'other' ? other : awaited) as FakeWorker;
+      const ended = [...worker.attempts.values()].slice(0, winner === 'other' ? 2 : 1);
+      for (const { epoch } of ended) worker.attempts.delete(epoch);
+      await c.report(
+        worker,
+        ended.map(({ taskId, epoch }) => ({ taskId, epoch, state: 'succeeded' })),
+      );
+      await c.elapse(2000);
+      t.same(nodesOf(await c.get('s')), [worker.id], winner);
+      t.match(getPlaces(), [{ nodeId: worker.id }]);
+      t.equal(listJobs(c, 'w2').length + listJobs(c, 'w3').length, 4, 'no room idles');
+    }
+  });
+
+t.test('the new volume of a job is created on the node that has room first', async (t) => {
+  for (const nodeId of ['w1', 'w2']) {
+    const c = await ServiceCluster.open(['a', 'a'], 1);
+    for (const id of ['job-0', 'job-1']) await submit(c, id);
+    await submit(c, 'writer', { volumes: [{ name: 'db' }] });
+    await c.elapse(1000);
+    await endJob(c, nodeId);
+    await c.elapse(1000);
+    t.match(await c.call('getTask', { params: { id: 'writer' } }), { state: 'running', nodeId });
+  }
+});

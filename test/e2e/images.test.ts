@@ -84,6 +84,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     shell(
       join(engine.folder, 'image'),
       `mkdir -p site/lib/db; ln -s site www; cd site; echo page > index; echo seed > lib/db/rows
+      ln lib/db/rows ../rows; cp ../bin/sh lib/large
       ln index hard; ln -s index soft; mkfifo pipe; chown -R 70:71 .; chmod 4750 index`,
     );
     build('site', 'VOLUME /site/lib/db /site/new/logs');
@@ -97,6 +98,8 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       shell(data, 'echo * new/logs/* $(stat -c %u:%g . lib/db) $(stat -c %u,%a,%h hard)'),
       'hard index lib new soft new/logs/a 70:71 70:71 70,750,2',
     );
+
+    t.equal(shell(data, `cmp lib/large ${engine.folder}/image/bin/sh`), '');
 
     // This is what a crash during the copy leaves.
     shell(data, 'rm -r ../owned lib soft; : > index; : > ../.quorate-filling-e3b0c442');

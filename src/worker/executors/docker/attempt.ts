@@ -5,7 +5,7 @@ import { toLocalName } from '../../../model/application.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { PortBinding, ResolvedFile } from '../../resources/attempt-resources.js';
+import type { PortBinding, ResolvedFile, UserIds } from '../../resources/attempt-resources.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
@@ -41,7 +41,6 @@ import {
 } from './networks.js';
 import { findOtherWriter, identifyMounts, refuseOtherWriter, WRITES_LABEL } from './writers.js';
 import { prepareMounts } from './image-mounts.js';
-import type { ExecUser } from '../exec/exec-user.js';
 import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
@@ -94,7 +93,7 @@ export interface AttemptContext {
   /** Its volumes. The policy for mounts does not apply to them. */
   readonly volumes: readonly Mount[];
   /** The user of the node's programs, if it has volumes and that is not the worker's own. */
-  readonly execUser: ExecUser | null;
+  readonly execUser: UserIds | null;
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */

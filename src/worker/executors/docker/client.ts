@@ -229,6 +229,14 @@ export class DockerClient {
     }, timeoutMs).catch((error) => ignoreStatus(404)(error) ?? null);
   }
 
+  /** Passes all files of a container to `read`, as a tar archive, without those of its mounts. */
+  readExport(id: string, read: (archive: Readable) => Promise<void>): Promise<void> {
+    return this.#request(async (docker) => {
+      const archive = await openStream(docker, 'GET', `/containers/${id}/export`);
+      return read(archive).finally(() => archive.destroy());
+    }, null);
+  }
+
   hasNetwork(name: string): Promise<boolean> {
     return this.#request((docker) => docker.getNetwork(name).inspect()).then(
       () => true,

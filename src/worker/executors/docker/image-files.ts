@@ -1,9 +1,10 @@
 /* Copies files of an image into a mount (docs/decisions/services.md#volumes-and-images). */
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
+import type { Headers } from 'tar-stream';
 import type { Mount } from '../../../model/model.js';
 import type { DockerClient } from './client.js';
-import { findUser } from './results-archive.js';
+import { findUser, getPathStat } from './results-archive.js';
 import { createParents } from './volume-files.js';
 
 export interface ImageSource {
@@ -37,55 +38,101 @@ export async function copyImageFiles(
   const { default: tar } = await import('tar-stream');
   const volume = { ...mount, target: HELPER_TARGET };
   const prefix = posix.relative(mount.target, path);
-  /** Each name in the archive begins with that of the directory. */
-  const rebase = (name: string): string => posix.join(prefix, ...name.split('/').slice(1));
+  const ended = new AbortController();
+  const abort = (): void => ended.abort();
   // An engine locks a container while it reads or writes its files, so the copy needs two.
   const from = await createHelper(null);
   let to: string | undefined;
   try {
-    const id = await createHelper(volume);
-    to = id;
+    to = await createHelper(volume);
     const user = await findUser(docker, from);
-    let owner = user;
-    await createParents(docker, id, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
+    await createParents(docker, to, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
+    signal.throwIfAborted();
+    signal.addEventListener('abort', abort);
     const output = tar.pack();
-    const addDirectory = (mode: number): void => {
-      if (prefix !== '') output.entry({ name: prefix, type: 'directory', mode, ...owner });
+    let top = { ...user, mode: 0o755 };
+    const copy: Visitor = async (header, content) => {
+      const { name, type, size, mtime, linkname, uid = 0, gid = 0, mode = 0 } = header;
+      if (name === '') top = { ...(user.uid === 0 ? { uid, gid } : user), mode };
+      if (name === '' || !COPIED_TYPES.includes(`${type}`)) return;
+      const copied = {
+        name: posix.join(prefix, name),
+        type,
+        size,
+        mtime,
+        ...(keepsOwners ? { uid, gid } : user),
+        mode: type === 'directory' ? mode : mode & 0o777,
+        linkname: type === 'link' ? posix.join(prefix, linkname as string) : linkname,
+      };
+      await new Promise((resolve, reject) =>
+        content.pipe(output.entry(copied, resolve).on('error', reject)),
+      );
     };
-    const ended = new AbortController();
-    const copy = (input: Readable) =>
-      new Promise<void>((resolve, reject) => {
-        const entries = tar.extract().on('entry', (header, content, next) => {
-          const { type, size, mtime, uid = 0, gid = 0, mode = 0 } = header;
-          const name = rebase(header.name);
-          const isTop = name === (prefix || '.');
-          if (isTop && user.uid === 0) owner = { uid, gid };
-          if (isTop) addDirectory(mode);
-          content.on('error', reject);
-          if (isTop || !COPIED_TYPES.includes(`${type}`))
-            return void content.on('end', next).resume();
-          const copied = {
-            ...{ name, type, size, mtime, ...(keepsOwners ? { uid, gid } : user) },
-            mode: type === 'directory' ? mode : mode & 0o777,
-            linkname: type === 'link' ? rebase(header.linkname as string) : header.linkname,
-          };
-          content.pipe(output.entry(copied, next).on('error', reject));
-        });
-        entries.on('error', reject).on('finish', () => output.finalize());
-        addAbortSignal(signal, input).on('error', reject).pipe(entries);
-        docker.extractUntil(id, output, HELPER_TARGET, ended.signal).then(resolve, reject);
-      });
-    // With the slash, a link to a directory is followed.
-    const found = await docker
-      .readArchive(from, `${path}/`, copy, null)
-      .finally(() => ended.abort());
-    if (found === null && prefix !== '') {
-      addDirectory(0o755);
-      output.finalize();
-      await docker.extract(id, output, HELPER_TARGET);
-    }
-    return owner;
+    await Promise.all([
+      docker.extractUntil(to, output, HELPER_TARGET, ended.signal),
+      readDirectory(docker, from, path, ended.signal, copy).then(() => {
+        if (prefix !== '') output.entry({ name: prefix, type: 'directory', ...top });
+        output.finalize();
+      }),
+    ]);
+    return top;
   } finally {
+    abort();
+    signal.removeEventListener('abort', abort);
     await Promise.all([docker.remove(from), to && docker.remove(to)]);
+  }
+}
+
+/** It need not read the content. */
+type Visitor = (header: Headers, content: Readable) => Promise<void>;
+
+/** Visits a directory of a container, if it exists. Names and hard links are relative to it. */
+async function readDirectory(
+  docker: DockerClient,
+  id: string,
+  path: string,
+  signal: AbortSignal,
+  visit: Visitor,
+): Promise<void> {
+  const { default: tar } = await import('tar-stream');
+  const forEachEntry = (onEntry: Visitor) => (archive: Readable) =>
+    new Promise<void>((resolve, reject) => {
+      const entries = tar.extract().on('entry', (header, content, next) => {
+        onEntry(header, content.on('error', reject)).then(() => {
+          content.resume();
+          next();
+        }, reject);
+      });
+      entries.on('error', reject).on('finish', resolve);
+      addAbortSignal(signal, archive).on('error', reject).pipe(entries);
+    });
+  const isOutside = (name: string): boolean => name.split('/')[0] === '..';
+  /** Hard links whose content came with a file outside of the directory. */
+  const unresolved: Headers[] = [];
+  const readBelow = (root: string) =>
+    forEachEntry(async (header, content) => {
+      const name = posix.relative(root, `/${header.name}`);
+      if (isOutside(name)) return;
+      if (header.type !== 'link') return visit({ ...header, name }, content);
+      const linkname = posix.relative(root, `/${header.linkname}`);
+      if (isOutside(linkname)) unresolved.push({ ...header, name });
+      else await visit({ ...header, name, linkname }, content);
+    });
+  // With the slash, a link to a directory is followed.
+  if (!(await docker.isPodman()))
+    return void (await docker.readArchive(
+      id,
+      `${path}/`,
+      readBelow(`/${posix.basename(path)}`),
+      null,
+    ));
+  // Podman's archive of a path has the wrong owners, and nothing of a VOLUME. Its export has both.
+  const stat = await docker.readArchive(id, path, async (archive) => getPathStat(archive));
+  await docker.readExport(id, readBelow(stat?.linkTarget || path));
+  for (const { linkname, ...header } of unresolved) {
+    const read = forEachEntry(({ type, size }, content) =>
+      visit({ ...header, type, size }, content),
+    );
+    await docker.readArchive(id, `/${linkname}`, read, null);
   }
 }

@@ -6,7 +6,7 @@ import { syncDirectorySync, syncFileSystem } from '../../../../system/sync.js';
 import { isWithin } from '../../../cluster/queries/services.js';
 import type { Mount } from '../../../model/model.js';
 import { hasOwner, setOwnerOnce } from '../../resources/volume-store.js';
-import type { ExecUser } from '../exec/exec-user.js';
+import type { UserIds } from '../../resources/attempt-resources.js';
 import { DockerApiError } from './client.js';
 import { copyImageFiles, type ImageSource } from './image-files.js';
 import { type ContainerPolicy, PolicyError } from './policy.js';
@@ -16,7 +16,7 @@ export interface ImageMountOptions extends ImageSource {
   readonly volumes: readonly Mount[];
   readonly mounts: readonly Mount[];
   readonly policy: ContainerPolicy;
-  readonly execUser: ExecUser | null;
+  readonly execUser: UserIds | null;
   /** It has its volumes read-only, but prepares them for the instance that follows. */
   readonly isBeforeRollout: boolean;
 }
@@ -66,7 +66,7 @@ const refuse = ({ target }: Mount, name: string, reason: string): PolicyError =>
   );
 
 /** Whether the subdirectory exists. Throws if its path has a link, or `user` could put one there. */
-async function checkPath(mount: Mount, name: string, user: ExecUser | null): Promise<boolean> {
+async function checkPath(mount: Mount, name: string, user: UserIds | null): Promise<boolean> {
   let path = mount.source;
   for (const part of name.split('/')) {
     const { uid, gid, mode } = await lstat(`${path}/`);

@@ -94,10 +94,10 @@ export async function fetchValueFile(
 const MODE_TYPE = 0x8f28_0000;
 
 /** Podman's archive has the target of a link, so only this header shows what the path is. */
-function isIrregular(archive: Readable): boolean {
+export function getPathStat(archive: Readable): { mode?: number; linkTarget?: string } {
   const stat = (archive as IncomingMessage).headers['x-docker-container-path-stat'];
-  return (
-    typeof stat === 'string' &&
-    (JSON.parse(`${Buffer.from(stat, 'base64')}`).mode & MODE_TYPE) !== 0
-  );
+  return typeof stat === 'string' ? JSON.parse(`${Buffer.from(stat, 'base64')}`) : {};
 }
+
+const isIrregular = (archive: Readable): boolean =>
+  ((getPathStat(archive).mode ?? 0) & MODE_TYPE) !== 0;

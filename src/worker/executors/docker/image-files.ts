@@ -1,6 +1,7 @@
 /* Copies files of an image into a mount (docs/decisions/services.md#volumes-and-images). */
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
+import { finished } from 'node:stream/promises';
 import type { Headers } from 'tar-stream';
 import type { Mount } from '../../../model/model.js';
 import type { DockerClient } from './client.js';
@@ -127,7 +128,9 @@ async function readDirectory(
       null,
     ));
   // Podman's archive of a path has the wrong owners, and nothing of a VOLUME. Its export has both.
-  const stat = await docker.readArchive(id, path, async (archive) => getPathStat(archive));
+  const readStat = (archive: Readable) =>
+    finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
+  const stat = await docker.readArchive(id, path, readStat, null);
   await docker.readExport(id, readBelow(stat?.linkTarget || path));
   for (const { linkname, ...header } of unresolved) {
     const read = forEachEntry(({ type, size }, content) =>

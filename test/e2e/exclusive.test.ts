@@ -220,8 +220,8 @@ t.test(
     await client.submit({ id: 'block', run: { type: 'handler', name: 'block' } });
     await waitFor('the block', () => existsSync(blocked));
     await cluster.killLeader();
-    // A line takes at least 100 ms, so these take longer than the lease.
-    const lines = journal.epochs.length + 105;
+    // A line takes at least 100 ms, so these outlast the lease and one more renewal.
+    const lines = journal.epochs.length + 130;
     await cluster.restart(1);
     await waitFor('lines beyond the lease', () => journal.epochs.length > lines);
     rmSync(blocked);

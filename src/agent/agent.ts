@@ -154,7 +154,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       await worker.start();
       return worker;
     } catch (error) {
-      await worker.close({ keepContainers: true });
+      await worker.close({ timeout: 0, keepContainers: true });
       throw this.#error ?? error;
     }
   }
@@ -244,6 +244,6 @@ export class RunningAgent<Worker extends AgentWorker> {
     // Before there is a worker, the caller gets the error from the start.
     if (this.#worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
     // A failure of the manager is no reason to stop services.
-    void this.close({ keepContainers: true }).finally(() => this.#settleFailed(error));
+    void this.close({ timeout: 0, keepContainers: true }).finally(() => this.#settleFailed(error));
   }
 }

@@ -224,7 +224,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
   async #shutDown(): Promise<void> {
     for (const client of this.#clients) await client.close();
-    for (const worker of this.workers) await this.#runUntil(worker.close({ stopTimeout: 0 }));
+    for (const worker of this.workers)
+      await this.#runUntil(worker.close({ timeout: 0, stopTimeout: 0 }));
     await this.#runUntil(this.#manager.replica.stop());
     this.#clock.close();
     if (this.#faults.length > 0)

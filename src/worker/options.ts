@@ -224,8 +224,8 @@ export function checkWorkerOptions(options: WorkerOptions): void {
 /** Each duration is a number of milliseconds, or a string such as `'30s'`. */
 export interface WorkerCloseOptions {
   /**
-   * How long running tasks may continue before they are stopped. Unless it is 0, the default, instances
-   * of services then wait up to their `healthyDeadline` for replacements that are starting.
+   * How long running tasks may continue before they are stopped. Unless it is 0, instances of services
+   * then wait up to their `healthyDeadline` for replacements that are starting. Default: 10 s.
    */
   readonly timeout?: number | string;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */
@@ -249,6 +249,9 @@ export function parseDurationOption(name: string, value: number | string): numbe
   throw new RangeError(`${name}: expected milliseconds or a duration such as '30s', got ${value}`);
 }
 
+/** The default `timeout` of `close`, also after a signal. */
+export const DRAIN_MS = 10_000;
+
 /** Throws if an option is unknown or invalid. */
 export function parseCloseOptions(options: WorkerCloseOptions) {
   checkOptions('close', options, {
@@ -258,7 +261,7 @@ export function parseCloseOptions(options: WorkerCloseOptions) {
     isLastNode: true,
   });
   return {
-    drainMs: parseDurationOption('timeout', options.timeout ?? 0),
+    drainMs: parseDurationOption('timeout', options.timeout ?? DRAIN_MS),
     graceMs: parseDurationOption('stopTimeout', options.stopTimeout ?? Number.POSITIVE_INFINITY),
   };
 }

@@ -1,6 +1,6 @@
 import { isWindows } from '../../system/platform.js';
 import { getProcessWide } from '../shared/process-wide.js';
-import type { WorkerCloseOptions } from './options.js';
+import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
 /** These mean a shutdown even if the application handles them. */
@@ -20,7 +20,6 @@ interface Closable {
   announceShutdown(): void;
   close(options: WorkerCloseOptions): Promise<void>;
 }
-const DRAIN_MS = 10_000;
 const workers = new Set<Closable>();
 let draining = false;
 

@@ -458,6 +458,7 @@ export class Worker {
     this.#handlerCapabilities = toCapabilities(sets.info, this.#options);
     await waitAtMost(this.#clock, LAST_ASSIGNMENTS_MS, this.#updateSpec());
     await waitAtMost(this.#clock, drainMs, Promise.all(set.running.values()));
+    this.#attempts.warnOfInterruption(set.running.keys(), drainMs);
     for (const epoch of set.running.keys()) this.#attempts.stop(epoch, 'shutdown', graceMs);
     await Promise.all(set.running.values());
     sets.remove(set);

@@ -153,7 +153,7 @@ t.test('within a process, a newer handler replaces the older until it is closed'
   t.equal(first.worker.slots, 3);
   const released = first.client.run('hangsIn3', 0, { backoff: { delay: '1h' } });
   await waitFor('the handler', () => hanging === 1);
-  await third.close();
+  await third.close({ timeout: 0 });
   t.equal(await released, 2);
 
   t.comment('the oldest closes');

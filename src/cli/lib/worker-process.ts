@@ -6,7 +6,7 @@ import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../agent/worker.js';
 import { systemClock, type Timer } from '../../shared/clock.js';
-import { parseDurationOption, type WorkerCloseOptions } from '../../worker/options.js';
+import { parseCloseOptions, type WorkerCloseOptions } from '../../worker/options.js';
 import { HANDLER_OOM_SCORE_OFFSET } from '../../worker/resources/cgroups.js';
 import { type CliCode, toErrorCode, UsageError } from './exit.js';
 import { STOP_EXTRA_MS } from './lifetime.js';
@@ -86,7 +86,7 @@ export class WorkerProcess<Flags> implements AgentWorker {
 
   async #stop(options: WorkerCloseOptions): Promise<void> {
     this.#send({ type: 'close', options });
-    const drainMs = parseDurationOption('timeout', options.timeout ?? 0);
+    const { drainMs } = parseCloseOptions(options);
     let timer: Timer = systemClock.after(drainMs + STOP_EXTRA_MS, () => {
       timer = systemClock.after(this.#stopTimeoutMs, () => this.#child.kill('SIGKILL'));
     });
@@ -129,7 +129,7 @@ export function serveAgent<Flags>(
   };
   const fail = async (error: Error): Promise<void> => {
     if (isClosing) return;
-    await worker?.close({ keepContainers: true });
+    await worker?.close({ timeout: 0, keepContainers: true });
     await report({
       type: 'failed',
       message: error.message,

@@ -260,6 +260,7 @@ export class Attempts {
     this.#drainsOnlyTasks = isLastNode;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
     if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
+    this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
     this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
     this.#maxDelayMs = isLastNode ? 0 : graceMs;
@@ -267,6 +268,19 @@ export class Attempts {
     for (const [epoch, attempt] of [...this.#byEpoch])
       if (!this.#isKept(attempt)) this.stop(epoch, reason);
     await this.#idle();
+  }
+
+  /** Call it with the attempts that are left after a drain, before they are stopped. */
+  warnOfInterruption(epochs: Iterable<number>, drainMs: number): void {
+    const tasks = [...epochs]
+      .flatMap((epoch) => this.#byEpoch.get(epoch) ?? [])
+      .filter(({ assignment, reason }) => assignment.instance === undefined && reason === null);
+    if (drainMs === 0 || tasks.length === 0) return;
+    this.#options.logger.log(
+      'warn',
+      `tasks that did not finish within ${drainMs} ms are interrupted: to wait longer, raise the timeout of close(), or --drain-timeout`,
+      { tasks: tasks.length },
+    );
   }
 
   /** Stops only the tasks. All instances stay, because one that waits may need the others. */

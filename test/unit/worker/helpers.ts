@@ -84,7 +84,7 @@ export async function setUp(
     failure.error = error;
   });
   t.teardown(async () => {
-    const stopped = worker.close({ stopTimeout: 0 });
+    const stopped = worker.close({ timeout: 0, stopTimeout: 0 });
     await clock.advance(30_000);
     await stopped;
   });

@@ -46,7 +46,7 @@ t.test(
     t.match(text, /^quorate_worker_log_bytes 0$/m);
     t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
 
-    const stopped = worker.close({ stopTimeout: 0 });
+    const stopped = worker.close({ timeout: 0, stopTimeout: 0 });
     await clock.advance(30_000);
     await stopped;
     await t.rejects(

@@ -10,7 +10,7 @@ t.test(
     cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 3_600_000 });
     await settle();
     let stopped = false;
-    const stopping = worker.close({ stopTimeout: '2s' }).then(() => {
+    const stopping = worker.close({ timeout: 0, stopTimeout: '2s' }).then(() => {
       stopped = true;
     });
     await clock.advance(500);
@@ -95,6 +95,24 @@ t.test(
   },
 );
 
+t.test(
+  'without options, running tasks get ten seconds, and an interruption is logged',
+  async (t) => {
+    const { clock, cluster, worker, gates, logged } = await started(t);
+    for (const id of ['a', 'b']) cluster.assign('n1', id, handler('hold'));
+    await settle();
+    const stopping = worker.close();
+    await clock.advance(9900);
+    t.notOk(gates.some(({ context }) => context.signal.aborted));
+    gates[0]?.finish();
+    await settle();
+    await clock.advance(20_000);
+    await stopping;
+    t.match(worker.stats, { succeeded: 1, released: 1 });
+    t.equal(logged.filter((line) => /did not finish within 10000 ms/.test(line)).length, 1);
+  },
+);
+
 t.test('stop completes in bounded time when the cluster is down', async (t) => {
   const { clock, cluster, worker, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
@@ -102,7 +120,7 @@ t.test('stop completes in bounded time when the cluster is down', async (t) => {
   for (const address of cluster.addresses) cluster.down.add(address);
   cluster.endStreams();
   let stopped = false;
-  void worker.close().then(() => {
+  void worker.close({ timeout: 0 }).then(() => {
     stopped = true;
   });
   await clock.until(() => stopped, 'stopped', 10_000);

@@ -21,5 +21,5 @@ export const formatDifference = ({ field, before, after }: Difference): string =
 /** What a version of a service runs, with the digest of its image. */
 export function formatRelease(version: { runs: string; imageDigest?: string | null }): string {
   const { runs, imageDigest } = version;
-  return imageDigest === undefined ? runs : `${runs} (${imageDigest?.slice(0, 19) ?? 'unpinned'})`;
+  return imageDigest === undefined ? runs : `${runs} (${imageDigest?.slice(0, 19) ?? 'no digest'})`;
 }

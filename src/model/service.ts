@@ -151,7 +151,7 @@ export interface InstanceStatus {
   readonly ports: { readonly [name: string]: number };
   /** How often this worker process has restarted it in place. Default: 0. */
   readonly restarts?: number;
-  /** The repository digest of the image that it runs, if that has one: `sha256:...`. */
+  /** The repository digest of the image that it runs, `sha256:...`, or else `local:` and its id. */
   readonly imageDigest?: string;
   /** The paths of its image's VOLUME lines, once its container has started. */
   readonly imageVolumes?: readonly string[];
@@ -265,6 +265,8 @@ export interface ServiceVersion {
   readonly settings: ServiceSettings;
   /** The first digest that one of its preflights or instances has reported, or null. */
   readonly imageDigest: string | null;
+  /** The image of each node, if that has no digest: see local-images.ts. */
+  readonly localImages?: readonly { readonly nodeId: NodeId; readonly pin: string }[];
   readonly references?: ReferenceValues;
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;

@@ -146,6 +146,27 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     await services.delete('db');
   });
 
+  await t.test('a version keeps the image that was built on its node', async (t) => {
+    const local = { ...container, image: 'localhost/built:1', stopTimeout: 0 };
+    const base = engine.docker('create', IMAGE);
+    const build = (name: string) =>
+      engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, local.image);
+    const readRelease = async () => readLine((await services.waitFor('built')).instances[0]?.id);
+    build('first');
+    await deploy('built', local);
+    build('second');
+    engine.docker('rm', base);
+    await services.restart('built');
+    t.equal(await readRelease(), 'first');
+    await deploy('built', { ...local, env: { A: 'b' }, update: { ...update, maxSurge: 0 } });
+    t.equal(await readRelease(), 'second');
+    await deploy('built', local);
+    t.equal(await readRelease(), 'second');
+    await services.rollback('built', 1);
+    t.equal(await readRelease(), 'first', 'although both versions have one definition');
+    await services.delete('built');
+  });
+
   await t.test('a program that cannot start', async (t) => {
     const server = createServer().listen(0, '127.0.0.1');
     t.teardown(() => server.close());

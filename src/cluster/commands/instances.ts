@@ -1,4 +1,5 @@
 import type { NodeId } from '../../model/ids.js';
+import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../model/local-images.js';
 import type { Task } from '../../model/model.js';
 import {
   getVersion,
@@ -36,14 +37,14 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const wasHealthy = health === 'healthy' || last?.wasHealthy === true;
   services.putInstance({
     ...instance,
-    imageDigest: imageDigest ?? instance.imageDigest,
+    imageDigest: toDigest(imageDigest) ?? instance.imageDigest,
     status: { health, message, host, ports, restarts, epoch, since, wasHealthy },
   });
   const before = services.byId.get(instance.serviceId) as Service;
   let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
   const version = getVersion(service, instance.version);
-  if (version.imageDigest === null && imageDigest !== null)
-    service = { ...service, versions: withVersion(service, { ...version, imageDigest }) };
+  const pinned = withImage(version, nodeId as NodeId, imageDigest);
+  if (pinned !== version) service = { ...service, versions: withVersion(service, pinned) };
   const { imageVolumes } = status;
   if (imageVolumes !== undefined && imageVolumes.join() !== version.imageVolumes?.join()) {
     const seen = { ...getVersion(service, instance.version), imageVolumes };
@@ -199,11 +200,11 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
   }
   if (status.state === 'succeeded') {
     const version = getVersion(service);
-    const found = /^sha256:[0-9a-f]{64}$/.exec(status.result?.output ?? '')?.[0] ?? null;
-    const imageDigest = found ?? own.imageDigest;
+    const found = status.result?.output?.match(IMAGE_PIN_PATTERN)?.[0] ?? null;
+    const imageDigest = toDigest(found) ?? own.imageDigest;
     services.put({
       ...withProgress(service, nowMs),
-      versions: withVersion(service, { ...version, imageDigest: version.imageDigest ?? found }),
+      versions: withVersion(service, withImage(version, own.nodeId, found)),
       preflights: [...others, { ...own, state: 'passed', imageDigest, finishedAt: nowMs }],
     });
     return;

@@ -186,6 +186,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
       imageDigest,
       tokenId,
       ...(hold && { hold }),
+      ...(twin?.localImages && { localImages: twin.localImages }),
       ...(twin?.references && { references: twin.references }),
     };
     service = addVersion(context, service, contents, twin);

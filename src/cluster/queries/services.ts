@@ -1,4 +1,5 @@
 import { formatUserFlags } from '../../model/options/run.js';
+import { findLocalImage } from '../../model/local-images.js';
 import { findMissingUlimitFlag } from '../../model/options/ulimits.js';
 import { getStopCause } from '../../model/attempts.js';
 import { sameJson } from '../codec/json.js';
@@ -181,7 +182,8 @@ export const isSame = (a: unknown, b: unknown): boolean =>
 /** Whether the instances of one version can stand for those of the other. */
 export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
   isSame(a.template, b.template) &&
-  (a.imageDigest ?? b.imageDigest) === (b.imageDigest ?? a.imageDigest);
+  (a.imageDigest ?? b.imageDigest) === (b.imageDigest ?? a.imageDigest) &&
+  (a.localImages ?? []).every(({ nodeId, pin }) => (findLocalImage(b, nodeId) ?? pin) === pin);
 
 /** The last version that has served and differs from `from` in more than a restart, if any. */
 export const findRollbackTarget = (service: Service, from = getVersion(service)) =>

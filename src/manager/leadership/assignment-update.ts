@@ -1,4 +1,5 @@
 import { getApplication } from '../../cluster/queries/applications.js';
+import { findLocalImage } from '../../model/local-images.js';
 import { resolveReference } from '../../cluster/queries/addresses.js';
 import type { NodeId } from '../../model/ids.js';
 import { toVolumeRef } from '../../model/volume.js';
@@ -152,7 +153,7 @@ function withInstance(
   state: Reader['state'],
 ): Assignment {
   const { services } = state;
-  const { serviceId, version, imageDigest } = services.instances.get(id) as Instance;
+  const { serviceId, version, imageDigest: digest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
   const { template } = getVersion(service, version);
   const { task, ports, healthCheck, shutdownDelay } = template;
@@ -163,6 +164,7 @@ function withInstance(
     shutdownDelay,
     ...(staticPorts.length > 0 && { staticPorts }),
   };
+  const imageDigest = digest ?? findLocalImage(getVersion(service, version), status.nodeId);
   const healthyDeadline = getStartDeadline(service, getVersion(service, version));
   return {
     ...assignment,
@@ -183,7 +185,9 @@ function withRollout(assignment: Assignment, spec: TaskSpec, state: Reader['stat
   const version =
     service.versions.find(({ hold }) => hold?.taskId === spec.id) ??
     getVersion(service, preflight?.version);
-  const { template, imageDigest } = version;
+  const { template } = version;
+  const nodeId = state.tasks.get(spec.id)?.status.nodeId ?? null;
+  const imageDigest = version.imageDigest ?? findLocalImage(version, nodeId);
   return {
     ...assignment,
     config: getRunConfig(state, version),

@@ -1,4 +1,5 @@
 import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
+import { IMAGE_PIN_PATTERN } from '../../model/local-images.js';
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN } from '../../model/ids.js';
@@ -265,7 +266,7 @@ export const InstanceStatusSchema = Type.Object({
   host: Type.String({ pattern: '^[A-Za-z0-9._:-]{1,253}$' }),
   ports: Type.Record(PortName, PortNumber, { maxProperties: MAX_PORTS, ...closed }),
   restarts: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
-  imageDigest: Type.Optional(Type.String({ pattern: '^sha256:[0-9a-f]{64}$' })),
+  imageDigest: Type.Optional(Type.String({ pattern: IMAGE_PIN_PATTERN })),
   imageVolumes: Type.Optional(
     Type.Unsafe<readonly string[]>(
       Type.Array(Type.String({ maxLength: MAX_IMAGE_VOLUME_CHARS }), {
@@ -359,7 +360,9 @@ export const ServiceViewSchema = Type.Object({
       runs: Type.String(),
       changes: Differences('What differs from the version before it in this list'),
       imageDigest: Type.Optional(
-        Nullable(Type.String({ description: 'For a container; null if it is unpinned' })),
+        Nullable(
+          Type.String({ description: 'For a container; null until it is pulled from a registry' }),
+        ),
       ),
     }),
   ),

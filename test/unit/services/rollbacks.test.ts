@@ -234,6 +234,22 @@ t.test('a version keeps the image of its first pull', async (t) => {
   t.strictSame(getDigests(), [digestOf('b')]);
 });
 
+t.test('each node keeps its own build of an image', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a']);
+  c.digest = `local:${digestOf('a')}`;
+  await c.deploy('api', { image: 'built' });
+  c.digest = `local:${digestOf('b')}`;
+  await c.deploy('api', { image: 'built', replicas: 2 });
+  c.digest = `local:${digestOf('c')}`;
+  await restart(c);
+  await c.settle('api');
+  const attempts = [...c.workers.values()].flatMap((each) => [...each.attempts.values()]);
+  t.same(attempts.map(({ instance }) => instance?.imageDigest).sort(), [
+    `local:${digestOf('a')}`,
+    `local:${digestOf('b')}`,
+  ]);
+});
+
 t.test('an instance that has found another image under the tag is replaced', async (t) => {
   const c = await ServiceCluster.open(['a', 'a']);
   const late = c.workers.get('w2');

@@ -32,7 +32,7 @@ import {
   DockerUnavailableError,
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
-import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
+import { findDigest, findHealthCheck, isSha256, listImageVolumes, pinImage } from './image.js';
 import {
   ADDRESS_LABEL,
   NETWORK_LABEL,
@@ -693,7 +693,9 @@ export class ContainerAttempt implements RunningAttempt {
     if (/no such image/i.test(message))
       return codedFailure(
         'imageNotFound',
-        `image ${image} is not on this node, and the task does not allow pulling it`,
+        isSha256(image)
+          ? `image ${image} is not on this node any more: load it again, or deploy a build under a new tag`
+          : `image ${image} is not on this node, and the task does not allow pulling it`,
         { nonRetryable: true },
       );
     if (/no such container/i.test(message))

@@ -1,4 +1,5 @@
 import { posix } from 'node:path';
+import { LOCAL_IMAGE_PREFIX } from '../../../model/local-images.js';
 import type { ContainerRun } from '../../../model/model.js';
 import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../../model/image-volumes.js';
 import { omitDefaultRegistry, splitImageName } from '../../../protocol/image-name.js';
@@ -8,21 +9,28 @@ import type { ImageDetails } from './client.js';
 /** A run of exactly this image, wherever its tag points now. */
 export function pinImage(run: ContainerRun, digest: string | null | undefined): ContainerRun {
   if (digest == null) return run;
+  if (digest.startsWith(LOCAL_IMAGE_PREFIX))
+    return run.pull === 'always'
+      ? run
+      : { ...run, image: digest.slice(LOCAL_IMAGE_PREFIX.length), pull: 'never' };
   const image = `${splitImageName(run.image).repository}@${digest}`;
   // What a digest names never changes, so the registry is not needed if the engine has it.
   return { ...run, image, pull: run.pull === 'never' ? 'never' : 'missing' };
 }
 
+export const isSha256 = (text: string): boolean => /^sha256:[0-9a-f]{64}$/.test(text);
+
 const toShortName = (name: string): string => omitDefaultRegistry(splitImageName(name).repository);
 
-/** The digest under which the repository of `name` has this image, or null if it was not pulled. */
-export function findDigest(name: string, { RepoDigests }: ImageDetails): string | null {
+/** The digest under which the repository of `name` has this image, or else its local id, or null. */
+export function findDigest(name: string, { Id, RepoDigests }: ImageDetails): string | null {
   // Podman has a digest for what it has built too, under a name that no registry serves.
   const pulled = RepoDigests?.find(
     (each) => !each.startsWith('localhost/') && toShortName(each) === toShortName(name),
   );
   const digest = splitImageName(name).digest ?? splitImageName(pulled ?? '').digest;
-  return digest !== null && /^sha256:[0-9a-f]{64}$/.test(digest) ? digest : null;
+  if (digest !== null) return isSha256(digest) ? digest : null;
+  return isSha256(Id ?? '') ? LOCAL_IMAGE_PREFIX + Id : null;
 }
 
 /** The image's HEALTHCHECK, with the defaults of the Dockerfile reference; or null. */

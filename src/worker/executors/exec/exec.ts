@@ -50,6 +50,7 @@ import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { explainStartError, type StartError } from './start-error.js';
 import type { AttemptOutput } from '../output.js';
 import { ScratchDirectories } from './scratch.js';
+import { ScratchWatch } from './scratch-watch.js';
 import { signalName, signalNumber } from '../signals.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
@@ -107,6 +108,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   });
   const { user = null } = options;
   const scratches = new ScratchDirectories(options.nodeId, user, options.logger);
+  const watch = new ScratchWatch(options.clock);
   const base = ownLoginVariables();
   const environment = options.environment ?? process.env;
   for (const name of INHERITED_VARIABLES) {
@@ -218,10 +220,11 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         launchers,
         onFinished: () => {
           running.delete(attempt);
-          void scratches.remove(scratch);
+          watch.delete(scratch, scratches.remove(scratch));
         },
       });
       running.add(attempt);
+      watch.add(scratch, (reason) => attempt.evict(reason));
       return attempt;
     },
     preflight(assignment, hooks, resources) {
@@ -295,6 +298,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
    */
   #interrupted = false;
   #killed = false;
+  /** Why it was killed for the size of its scratch directory, or null. */
+  #eviction: string | null = null;
   /** A process of the attempt is left after SIGKILL. */
   #survived = false;
   #onGone: (() => void) | null = null;
@@ -324,6 +329,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   kill(): void {
     if (this.#launcher === null) this.#finish();
     else this.#launcher.kill();
+  }
+
+  /** There is no grace period, in which it would fill the rest of the disk. */
+  evict(reason: string): void {
+    this.#log('warn', `a program is killed: ${reason}`);
+    if (this.#exit === null) this.#eviction = reason;
+    this.kill();
   }
 
   output(stream: 'stdout' | 'stderr', chunk: Uint8Array): void {
@@ -471,6 +483,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     }
     if (this.#startError !== null)
       return { ...createOutcome('failed', this.#startError), rejected: true };
+    if (this.#eviction !== null && code !== 0)
+      return codedFailure('outOfDisk', this.#eviction, fields);
     const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Checked before the exit code, because a pipeline exits with 0 if only its first part was

@@ -1,0 +1,99 @@
+import { execFile } from 'node:child_process';
+import { statfs } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import type { Clock, Timer } from '../../../shared/clock.js';
+
+const MEBI = 1 << 20;
+const MIN_CHECK_MS = 50;
+const MAX_CHECK_MS = 5000;
+/** The next check comes before a program that writes this fast has reached the reserve. */
+const MAX_BYTES_PER_MS = 4 * MEBI;
+/** The pause after a measurement that evicted nothing, in multiples of the time that it took. */
+const PAUSE_FACTOR = 4;
+
+/** A manager only warns at this level. It refuses tasks at half of it, or less. */
+const getReserve = (sizeBytes: number): number =>
+  Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2048 * MEBI, sizeBytes / 4);
+
+/** Kills a program. */
+type Evict = (reason: string) => void;
+
+/** Evicts programs before their scratch directories fill the disk: docs/decisions/worker.md. */
+export class ScratchWatch {
+  readonly #clock: Clock;
+  readonly #byPath = new Map<string, Evict>();
+  /** Evicted directories whose space is not free yet. */
+  readonly #evictedBytes = new Map<string, number>();
+  #timer: Timer | null = null;
+  #lastFreeBytes = Number.POSITIVE_INFINITY;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** All paths must have the same parent. */
+  add(path: string, evict: Evict): void {
+    this.#byPath.set(path, evict);
+    if (this.#timer === null) this.#schedule(dirname(path), MIN_CHECK_MS);
+  }
+
+  /** Call it when the program has ended. `removed` resolves when its directory is gone. */
+  delete(path: string, removed: Promise<void>): void {
+    void removed.then(() => this.#evictedBytes.delete(path));
+    this.#byPath.delete(path);
+    if (this.#byPath.size > 0) return;
+    this.#timer?.cancel();
+    this.#timer = null;
+  }
+
+  #schedule(parent: string, delayMs: number): void {
+    const timer = this.#clock.after(delayMs, async () => {
+      const nextMs = await this.#check(parent).catch(() => MAX_CHECK_MS);
+      if (this.#timer === timer) this.#schedule(parent, Math.max(MIN_CHECK_MS, nextMs));
+    });
+    this.#timer = timer;
+  }
+
+  /** Returns the time until the next check. */
+  async #check(parent: string): Promise<number> {
+    const evictedBytes = sum(this.#evictedBytes.values());
+    const { bsize, blocks, bavail } = await statfs(parent);
+    if (blocks === 0) return MAX_CHECK_MS;
+    const freeBytes = bavail * bsize + evictedBytes;
+    const reserveBytes = getReserve(blocks * bsize);
+    const spareBytes = freeBytes - reserveBytes;
+    if (spareBytes >= 0) {
+      this.#lastFreeBytes = Number.POSITIVE_INFINITY;
+      return Math.min(MAX_CHECK_MS, spareBytes / MAX_BYTES_PER_MS);
+    }
+    const paths = [...this.#byPath.keys()].filter((path) => !this.#evictedBytes.has(path));
+    if (paths.length === 0 || Math.abs(this.#lastFreeBytes - freeBytes) < MEBI) return 0;
+    this.#lastFreeBytes = freeBytes;
+    const startedAt = this.#clock.nowMs();
+    const sizes = await measure(paths);
+    // If they hold little, something else has filled the disk, and a program may be clearing it.
+    if (sum(sizes.values()) <= Math.max(freeBytes, reserveBytes / 4))
+      return Math.min(MAX_CHECK_MS, PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
+    const [path, bytes] = [...sizes].reduce((a, b) => (b[1] > a[1] ? b : a));
+    const evict = this.#byPath.get(path);
+    if (evict === undefined) return 0;
+    this.#evictedBytes.set(path, bytes);
+    evict(
+      `its scratch directory took ${toMiB(bytes)} MiB, and left only ${toMiB(freeBytes)} MiB free in ${parent}`,
+    );
+    return 0;
+  }
+}
+
+const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0);
+const toMiB = (bytes: number): number => Math.round(bytes / MEBI);
+
+/** Bytes by path. du follows no link, and still prints a total if files vanish meanwhile. */
+function measure(paths: readonly string[]): Promise<Map<string, number>> {
+  return new Promise((resolve) =>
+    execFile('du', ['-skx', ...paths], { timeout: 60_000 }, (_error, stdout) => {
+      const lines = [...stdout.matchAll(/^(\d+)\t(.*)$/gm)];
+      resolve(new Map(lines.map(([, size, path]) => [path as string, Number(size) * 1024])));
+    }),
+  );
+}

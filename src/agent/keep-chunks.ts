@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
 import { basename, dirname, join } from 'node:path';
+import { LATE_PACKAGES } from './installed.js';
 
 const CHUNK = /(?<=require\(")\.\/[\w-]+\.cjs/g;
 
@@ -12,7 +13,7 @@ type Compiling = Module & { _compile(source: string, filename: string): void };
  * A deployment replaces the package first, and then starts the process that joins this one or ends
  * its holder. That is just when this thread needs the HTTP server or the manager.
  */
-export function keepChunks(entry: string): void {
+export function keepChunks(entry: string, findPackage: (name: string) => string): void {
   const folder = dirname(entry);
   const { cache } = createRequire(entry);
   /** The chunks that are not loaded yet. */
@@ -27,6 +28,7 @@ export function keepChunks(entry: string): void {
   }
   const requireFile = Module.prototype.require;
   Module.prototype.require = function (this: Module, id: string) {
+    if (this.path === folder && LATE_PACKAGES.includes(id)) return requireFile.call(this, findPackage(id));
     if (this.path !== folder || !ids.has(id)) return requireFile.call(this, id);
     const filename = join(folder, id);
     const loaded = cache[filename];

@@ -4,12 +4,14 @@
  * the worker.
  */
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
+import { createFinder } from './installed.js';
 import { keepChunks } from './keep-chunks.js';
 import { AgentThread } from './thread.js';
 import type { ThreadSetup } from './messages.js';
 
-if (import.meta.filename.endsWith('.cjs')) keepChunks(import.meta.filename);
+const setup = workerData as ThreadSetup;
+if (import.meta.filename.endsWith('.cjs')) keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'));
 // In a thread, `exit` ends only the thread. That frees its locks.
-void new AgentThread(workerData as ThreadSetup, parentPort as MessagePort)
+void new AgentThread(setup, parentPort as MessagePort)
   .run()
   .finally(() => process.exit());

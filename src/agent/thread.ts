@@ -4,11 +4,13 @@ import type { MessagePort } from 'node:worker_threads';
 import type { RunningManager } from '../manager/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';
+import { systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { hostConnections } from '../worker/connection/host.js';
 import { AgentDialer } from './dialer.js';
 import { watchDirectory } from './directory-watch.js';
 import { getAgentFolder, toRealPath, unmarkServing } from './files.js';
+import { recordInstallation } from './installed.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
 import { differentAgent } from './messages.js';
 import type { AgentMessage, ManagerInfo, ManagerMessage, ThreadSetup } from './messages.js';
@@ -137,6 +139,8 @@ export class AgentThread {
     await import('../../storage/level-storage.js');
     this.#nodeNumber ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
+    // A manager with a port cannot start without its server.
+    if (!this.#setup.usesSocket) await Promise.all([import('../manager/api/http/server.js'), import('../manager/metrics.js')]);
     this.#post({
       type: 'ready',
       info: { ...info, directory: toRealPath(directory) },
@@ -147,6 +151,7 @@ export class AgentThread {
 
   async #takeNode(directory: string): Promise<number> {
     const number = await lockNode(directory);
+    recordInstallation(directory);
     this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
     return number;
   }
@@ -180,13 +185,15 @@ export class AgentThread {
     else if (this.#holder?.writable === true) this.#holder.write('\n');
   }
 
-  #scrape(send: (text: string) => void): void {
+  /** It tries for as long as its caller waits, because npm may just be installing prom-client. */
+  #scrape(send: (text: string) => void, retries = 29): void {
     this.#manager
       ?.metrics()
       .then((page) => page.scrapeOwn())
-      .then(send, ({ message }: Error) =>
-        this.#createLogger({}).log('error', `the metrics cannot be read: ${message}`),
-      );
+      .then(send, ({ message }: Error) => {
+        if (retries > 0) systemClock.after(1000, () => this.#scrape(send, retries - 1));
+        else this.#createLogger({}).log('error', `the metrics cannot be read: ${message}`);
+      });
   }
 
   #sendMetrics(text: string): void {

@@ -54,7 +54,9 @@ const REPLACED: Record<string, string> = {
     import { Worker } from 'node:worker_threads';
     const assets = {${[...SCRIPTS, ...THREADS].map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
     export const startThread = (path, options) => new Worker(assets[path](), { ...options, eval: true });
-    export const readScript = (path) => assets[path]();`,
+    // Read now, because an upgrade replaces the files under a running worker.
+    const scripts = {${SCRIPTS.map((path) => `'${path}': assets['${path}']()`)}};
+    export const readScript = (path) => scripts[path];`,
 };
 
 const forBundlers: Plugin = {

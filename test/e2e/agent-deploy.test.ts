@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t, { type Test } from '../exact-tap.js';
 import type { AgentOptions, startAgent } from '../../src/agent/index.js';
+import { QuorateClient } from '../../src/index.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { packageRoot } from '../package-root.js';
 import { temporary, waitFor } from './cluster.js';
@@ -63,6 +64,46 @@ t.test('agents outlive the files of their package, but not their directory', asy
   for (const { failed } of [second, third])
     t.match(await failed, { code: 'storageWriteFailed', message: /was deleted or moved/ });
   t.equal(existsSync(dataDir), false, 'no empty cluster takes its place');
+});
+
+t.test('an agent finds its dependencies after they were moved or installed again', async (t) => {
+  const dataDir = join(temporary(t), 'data');
+  const [old, next] = [install(t), install(t)];
+  const errors: string[] = [];
+  const logger = { info() {}, warn() {}, error: (text: string) => errors.push(text) };
+  const first = await start(t, old, { dataDir, logger });
+  rmSync(join(old, '../../node_modules'));
+  const metrics = first.metrics();
+  forgetAgents();
+  const second = await start(t, next, { dataDir, logger, signal: AbortSignal.timeout(60_000) });
+  t.match(await metrics, /^quorate_tasks/m);
+
+  t.comment('a call arrives while npm has emptied the folder');
+  const modules = join(next, '../../node_modules');
+  rmSync(modules);
+  mkdirSync(modules);
+  await first.close();
+  const client = new QuorateClient({ managers: [second.address], token: second.token });
+  t.teardown(() => client.close());
+  const listing = client.queues.list();
+  await waitFor('the failure', () => errors.some((text) => text.includes('HTTP server')));
+  rmSync(modules, { recursive: true });
+  symlinkSync(join(packageRoot(), 'node_modules'), modules);
+  await t.resolves(listing);
+});
+
+t.test('a worker has loaded its Perl programs and its Docker client when it starts', async (t) => {
+  const script = `
+    const { Worker } = require('./worker.cjs');
+    const options = { handlers: {}, containers: true, dockerHost: '/absent', dataDir: null };
+    const worker = new Worker({ managers: ['http://127.0.0.1:1'], ...options });
+    worker.start().catch(() => {});
+    process.once('worker', () => worker.close().then(() => {
+      const late = fs.readdirSync('.').filter((name) => /^(docker|tar-stream)-|pl.json$/.test(name));
+      console.log(late.length > 5, late.filter((name) => !require.cache[path.resolve(name)]));
+    }));`;
+  const options = { cwd: join(packageRoot(), 'dist/lib'), encoding: 'utf8', timeout: 60_000 } as const;
+  t.equal(spawnSync(process.execPath, ['-e', script], options).stdout, 'true []\n');
 });
 
 t.test('the threads of replaced handlers end, and start again when they are needed', async (t) => {

@@ -532,10 +532,10 @@ export class DockerClient {
   }
 }
 
-/** Loads dockerode, which is large, only if there is a socket that this user may use. */
 async function connect(socketPath: string, agent: Agent): Promise<Docker> {
+  // Loaded even without an engine: when one appears, an upgrade may have replaced these files.
+  const [{ default: Dockerode }] = await Promise.all([import('dockerode'), import('tar-stream')]);
   accessSync(socketPath, constants.W_OK);
-  const { default: Dockerode } = await import('dockerode');
   // Each option overrides a default from the DOCKER_* variables or the application's global agent.
   return new Dockerode({
     socketPath,

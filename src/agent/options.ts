@@ -24,7 +24,8 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   readonly token?: string | undefined;
   /**
    * Further flags of `quorate manager`, in camel case and as text: `{ backupEvery: '1h', backupTo:
-   * '/backups' }`. TLS and tokens cannot be turned off.
+   * '/backups' }`. TLS and tokens cannot be turned off. `dataDir` keeps the flags for backups and
+   * retention for agents that omit them, until one gives `false`.
    */
   readonly manager?: { readonly [flag: string]: string | readonly string[] | boolean | undefined };
   /** Further options of its `Worker`. */

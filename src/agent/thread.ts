@@ -15,11 +15,16 @@ import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './loc
 import { differentAgent } from './messages.js';
 import type { AgentMessage, ManagerInfo, ManagerMessage, ThreadSetup } from './messages.js';
 import { toAgentFlags } from './settings.js';
+import { StoredFlags } from './stored-flags.js';
 
 /** What an agent's thread does: join the holder of the lock, if there is one, and then succeed it. */
 export class AgentThread {
   readonly #setup: ThreadSetup;
   readonly #port: MessagePort;
+  /** Null for `quorate agent`, which has only its own flags. */
+  readonly #stored: StoredFlags | null;
+  /** The given flags, and later also the stored ones. */
+  #flags: ManagerOptions;
   readonly #stop: Promise<null>;
   readonly #dialer = new AgentDialer();
   readonly #joiners = new Set<Socket>();
@@ -36,6 +41,8 @@ export class AgentThread {
   constructor(setup: ThreadSetup, port: MessagePort) {
     this.#setup = setup;
     this.#port = port;
+    this.#stored = setup.embedded && new StoredFlags(setup.flags);
+    this.#flags = this.#stored?.own ?? setup.flags;
     this.#stop = new Promise((resolve) =>
       port.on('message', (message: AgentMessage) => {
         if (message === 'stop') return resolve(null);
@@ -73,10 +80,12 @@ export class AgentThread {
     this.#post({ type: 'locked' });
     this.#nodeNumber ??= await this.#takeNode(directory);
     const nodeNumber = this.#nodeNumber;
+    const stored = this.#stored?.merge(realPath);
+    this.#flags = { ...this.#flags, ...stored };
     // A process that has only joined does not load the manager.
     const { startAgentManager } = await import('./manager.js');
     const manager = await startAgentManager({
-      flags: { ...flags, dataDir },
+      flags: { ...flags, ...stored, dataDir },
       directory: dataDir,
       hasPeers,
       token,
@@ -89,7 +98,7 @@ export class AgentThread {
         this.#info = info;
         this.#post({ type: 'ready', info, nodeNumber });
         for (const joiner of this.#joiners)
-          sendToJoiner(joiner, { type: 'ready', info, flags: this.#setup.flags });
+          sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags });
       },
     });
     if (manager === null) return;
@@ -109,7 +118,7 @@ export class AgentThread {
   }
 
   #parseFlags() {
-    let flags: ManagerOptions = toAgentFlags(this.#setup.flags);
+    let flags: ManagerOptions = toAgentFlags(this.#flags);
     for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const)
       if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
     if (this.#setup.usesSocket) {
@@ -131,9 +140,9 @@ export class AgentThread {
   ): Promise<void> {
     if (message.type === 'metrics') return this.#sendMetrics(message.text);
     const { info } = message;
-    const { name = info.name } = this.#setup.flags;
+    const { name = info.name } = this.#flags;
     if (info.address !== address || info.name !== name) throw differentAgent(info);
-    if (this.#holder === null) this.#warnOfOtherFlags(message.flags);
+    if (this.#holder === null) this.#warnOfOtherFlags(message.flags, directory);
     this.#holder = holder;
     // A takeover must also work while npm installs the packages again.
     await import('../../storage/level-storage.js');
@@ -152,13 +161,18 @@ export class AgentThread {
   async #takeNode(directory: string): Promise<number> {
     const number = await lockNode(directory);
     recordInstallation(directory);
+    try {
+      this.#stored?.store(toRealPath(directory));
+    } catch (error) {
+      this.#createLogger({}).log('warn', `the options for backups and retention were not stored: ${(error as Error).message}`);
+    }
     this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
     return number;
   }
 
   /** They are not refused, because a reload is how an application changes them. */
-  #warnOfOtherFlags(theirs: ManagerOptions): void {
-    const own = this.#setup.flags;
+  #warnOfOtherFlags(theirs: ManagerOptions, directory: string): void {
+    const own = { ...this.#flags, ...this.#stored?.merge(toRealPath(directory)) };
     const names = (Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[]).filter(
       (name) => name !== 'dataDir' && name !== 'name' && String(own[name]) !== String(theirs[name]),
     );
@@ -176,7 +190,7 @@ export class AgentThread {
       this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
     );
     if (this.#info !== null)
-      sendToJoiner(joiner, { type: 'ready', info: this.#info, flags: this.#setup.flags });
+      sendToJoiner(joiner, { type: 'ready', info: this.#info, flags: this.#flags });
   }
 
   #requestMetrics(): void {

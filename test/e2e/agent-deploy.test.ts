@@ -1,11 +1,12 @@
 /** What deployments and bundlers do to an application that runs. */
 import { spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readdirSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t, { type Test } from '../exact-tap.js';
 import type { AgentOptions, startAgent } from '../../src/agent/index.js';
+import { StoredFlags } from '../../src/agent/stored-flags.js';
 import { QuorateClient } from '../../src/index.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { packageRoot } from '../package-root.js';
@@ -104,6 +105,27 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
     }));`;
   const options = { cwd: join(packageRoot(), 'dist/lib'), encoding: 'utf8', timeout: 60_000 } as const;
   t.equal(spawnSync(process.execPath, ['-e', script], options).stdout, 'true []\n');
+});
+
+t.test('backups and retention stay until an agent gives others', async (t) => {
+  const home = realpathSync(temporary(t));
+  const [dataDir, backupTo] = [join(home, 'data'), join(home, 'backups')];
+  const open = (manager = {}) => {
+    forgetAgents();
+    return start(t, join(packageRoot(), 'dist/lib'), { dataDir, manager });
+  };
+  const old = await open({ taskRetention: '30d' });
+  const script = await open();
+  await (await open({ backupEvery: '1s', backupTo })).close();
+  await old.close();
+  await waitFor('a backup by the script', () => existsSync(backupTo) && readdirSync(backupTo).length > 0);
+  await script.close();
+
+  const copy = join(home, 'copy');
+  cpSync(join(dataDir, 'agent/options.json'), join(copy, 'agent/options.json'));
+  t.same(new StoredFlags({}).merge(copy), { taskRetention: '30d' });
+  await (await open({ backupEvery: false, taskRetention: '9d' })).close();
+  t.same(new StoredFlags({}).merge(dataDir), { taskRetention: '9d' });
 });
 
 t.test('the threads of replaced handlers end, and start again when they are needed', async (t) => {

@@ -1,0 +1,59 @@
+/**
+ * The options of `startAgent` on which data depends belong to the directory. Otherwise a script that
+ * omits them would end backups and delete results as soon as it has the manager.
+ */
+import { existsSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { replaceFileSync } from '../../storage/files.js';
+import type { ManagerOptions } from '../manager/options.js';
+import { ConfigError } from '../manager/shared/config.js';
+import { getAgentFolder } from './files.js';
+
+const NAMES = [
+  ...['backupEvery', 'backupTo', 'backupKeep'],
+  ...['taskRetention', 'maxFinishedTasks', 'retryWindow', 'eventRetention'],
+];
+
+const getPath = (directory: string): string => join(getAgentFolder(directory), 'options.json');
+
+const filter = (flags: ManagerOptions, keeps: (name: string, value: unknown) => boolean): ManagerOptions =>
+  Object.fromEntries(Object.entries(flags).filter((entry) => keeps(...entry)));
+
+const withoutBackups = (flags: ManagerOptions) => filter(flags, (name) => !name.startsWith('backup'));
+
+export class StoredFlags {
+  /** The given flags without those that are `false`, which stands for the default. */
+  readonly own: ManagerOptions;
+  readonly #given: ManagerOptions;
+
+  constructor(flags: ManagerOptions) {
+    const given = { ...flags, ...(flags.backupTo && { backupTo: resolve(flags.backupTo) }) };
+    this.#given = filter(given, (name, value) => NAMES.includes(name) && value !== undefined);
+    this.own = filter(given, (name, value) => !NAMES.includes(name) || value !== false);
+  }
+
+  /** The stored flags, with the given ones in their place. `directory` has no links. */
+  merge(directory: string): ManagerOptions {
+    const flags = filter({ ...read(directory), ...this.#given }, (_, value) => value !== false);
+    return flags.backupEvery && flags.backupTo ? flags : withoutBackups(flags);
+  }
+
+  /** Writes only a change, so that an agent can start on a full disk. */
+  store(directory: string): void {
+    const flags = this.merge(directory);
+    if (JSON.stringify(flags) !== JSON.stringify(read(directory)))
+      replaceFileSync(getPath(directory), JSON.stringify({ directory, flags }), 0o600);
+  }
+}
+
+function read(directory: string): ManagerOptions {
+  const path = getPath(directory);
+  if (!existsSync(path)) return {};
+  try {
+    const stored = JSON.parse(readFileSync(path, 'utf8'));
+    // The backups of a copy would displace those of the original.
+    return stored.directory === directory ? stored.flags : withoutBackups(stored.flags);
+  } catch (error) {
+    throw new ConfigError(`${path} cannot be read (${(error as Error).message}): delete it, and give the options for backups and retention again`);
+  }
+}

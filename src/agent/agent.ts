@@ -1,4 +1,5 @@
 /** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
+import { resolve as resolvePath } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
 import { pause, waitAtMost } from '../client/retry.js';
@@ -14,6 +15,7 @@ import type {
   ManagerMessage,
   ManagerSetup,
   ThreadSetup,
+  VolumesTurn,
 } from './messages.js';
 import { startManagerThread } from './start-thread.js';
 import { checkVolumesOption, prepareVolumesDir } from './volumes-dir.js';
@@ -34,6 +36,7 @@ export interface AgentSetup<Worker extends AgentWorker> {
   readonly onClosing?: () => void;
   /** The directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
+  readonly onVolumesTurn?: (turn: VolumesTurn) => void;
   readonly createWorker: (setup: WorkerSetup) => Worker;
   /** Called with the agent's first token, and with each later one. */
   readonly onToken?: (token: string) => void;
@@ -77,7 +80,11 @@ export class RunningAgent<Worker extends AgentWorker> {
     const { embedded = null } = setup;
     // The application's flags, such as a loader for TypeScript, are not meant for this file.
     const thread = startManagerThread({
-      workerData: { ...setup.manager, embedded } satisfies ThreadSetup,
+      workerData: {
+        ...setup.manager,
+        embedded,
+        volumes: setup.volumes && resolvePath(setup.volumes),
+      } satisfies ThreadSetup,
       transferList: embedded === null ? [] : [embedded.calls, embedded.connections.port],
       execArgv: [],
       name: 'quorate-manager',
@@ -89,6 +96,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       thread.on('message', (message: ManagerMessage) => {
         if (message.type === 'log') setup.logger.log(...message.record);
         else if (message.type === 'metrics') this.#onMetrics(message.text);
+        else if (message.type === 'volumes') setup.onVolumesTurn?.(message);
         else if (message.type === 'locked') {
           this.#isLocked = true;
           onLocked();
@@ -108,7 +116,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   }
 
   /** Call it only after `locked`. */
-  async findVolumesDir(): Promise<string> {
+  async #findVolumesDir(): Promise<string> {
     const { volumes, logger } = this.#setup;
     return volumes ?? prepareVolumesDir((await this.serving).directory, logger);
   }
@@ -141,7 +149,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   /** Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes. */
   async startWorker(): Promise<Worker> {
     const info = await this.serving;
-    const volumesDir = this.#isLocked ? await this.findVolumesDir() : null;
+    const volumesDir = this.#isLocked ? await this.#findVolumesDir() : null;
     if (this.#stopping.signal.aborted) throw this.#whyEnded;
     const worker = this.#setup.createWorker({
       ...info,

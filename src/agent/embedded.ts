@@ -1,4 +1,5 @@
 /** What all calls of `startAgent` for one directory share within a process. */
+import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
 import { createHttpTransport } from '../client/http-call.js';
 import { LocalTransport } from '../client/local-transport.js';
@@ -17,9 +18,10 @@ import {
 } from '../worker/options.js';
 import type { Worker } from '../worker/worker.js';
 import { RunningAgent } from './agent.js';
-import { toRealPath } from './files.js';
-import { differentAgent } from './messages.js';
+import { getNodeFolder, toRealPath } from './files.js';
+import { differentAgent, type VolumesTurn } from './messages.js';
 import type { AgentOptions } from './options.js';
+import { findVolumesDir } from './volumes-dir.js';
 import { InProcessWorker, type WorkerSetup } from './worker.js';
 
 /** One call's share of an agent. */
@@ -63,6 +65,8 @@ export class EmbeddedAgent {
   readonly #shares = new Set<AgentOptions>();
   readonly #removals = new Set<Promise<void>>();
   #controls!: WorkerControls;
+  #isTakingTurn = false;
+  #lastTurnError = '';
 
   /** `onClosing` is called when the agent takes no more shares. */
   constructor(options: AgentOptions, onClosing: () => void) {
@@ -83,6 +87,7 @@ export class EmbeddedAgent {
       },
       embedded: { calls, connections: this.#connections.data },
       volumes: options.worker?.volumes,
+      onVolumesTurn: (turn) => void this.#takeTurn(turn),
       createWorker: (setup) => this.#createWorker(setup),
       onToken: (token) => {
         this.token = token;
@@ -165,16 +170,30 @@ export class EmbeddedAgent {
     }
   }
 
+  async #takeTurn({ isKeeper, volumes }: VolumesTurn): Promise<void> {
+    if (this.#isTakingTurn) return;
+    this.#isTakingTurn = true;
+    try {
+      const [{ directory }] = await Promise.all([this.running.serving, this.started]);
+      if (isKeeper)
+        await this.#controls.openVolumes(
+          volumes ?? findVolumesDir(directory),
+          volumes !== undefined,
+        );
+      else await this.#controls.closeVolumes();
+    } catch (error) {
+      const { message } = error as Error;
+      if (this.#shares.size > 0 && message !== this.#lastTurnError)
+        this.#logger.log('error', message);
+      this.#lastTurnError = message;
+    } finally {
+      this.#isTakingTurn = false;
+    }
+  }
+
   #createWorker(setup: WorkerSetup): InProcessWorker {
     const { handlers, worker: { volumes, ...worker } = {} } = this.#options;
     const hasJoined = setup.volumesDir === null;
-    if (hasJoined)
-      void Promise.all([this.started, this.running.locked])
-        .then(async () => {
-          const path = await this.running.findVolumesDir();
-          await this.#controls.openVolumes(path, volumes !== undefined);
-        })
-        .catch(({ message }: Error) => this.#shares.size > 0 && this.#logger.log('error', message));
     return new InProcessWorker(
       setup,
       {
@@ -190,6 +209,7 @@ export class EmbeddedAgent {
               error,
             ),
           ...(setup.isAlone && { connect: this.#connections.open }),
+          sharesVolumes: () => existsSync(getNodeFolder(setup.directory, 2)),
           onControls: (controls) => {
             this.#controls = controls;
           },

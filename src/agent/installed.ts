@@ -41,7 +41,11 @@ export function createFinder(dataDir: string): (name: string) => string {
     if (process.versions['pnp'] !== undefined) return name;
     for (const getRoot of roots)
       try {
-        return locateComplete(name, getRoot(), lstatSync(record, { throwIfNoEntry: false })?.mtimeMs ?? Infinity);
+        return locateComplete(
+          name,
+          getRoot(),
+          lstatSync(record, { throwIfNoEntry: false })?.mtimeMs ?? Infinity,
+        );
       } catch {
         // This installation is gone or incomplete.
       }

@@ -28,7 +28,8 @@ export function keepChunks(entry: string, findPackage: (name: string) => string)
   }
   const requireFile = Module.prototype.require;
   Module.prototype.require = function (this: Module, id: string) {
-    if (this.path === folder && LATE_PACKAGES.includes(id)) return requireFile.call(this, findPackage(id));
+    if (this.path === folder && LATE_PACKAGES.includes(id))
+      return requireFile.call(this, findPackage(id));
     if (this.path !== folder || !ids.has(id)) return requireFile.call(this, id);
     const filename = join(folder, id);
     const loaded = cache[filename];

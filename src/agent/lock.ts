@@ -26,7 +26,13 @@ const MAX_LINE_BYTES = 64 << 20;
 /** A line from the holder. Any byte in the other direction requests `metrics`. */
 export type HolderMessage =
   /** Sent when the manager serves, and again with each new token. */
-  | { readonly type: 'ready'; readonly info: ManagerInfo; readonly flags: ManagerSetup['flags'] }
+  | {
+      readonly type: 'ready';
+      readonly info: ManagerInfo;
+      readonly flags: ManagerSetup['flags'];
+      readonly volumes: string | undefined;
+    }
+  | { readonly type: 'keeper'; readonly nodeNumber: number }
   | { readonly type: 'metrics'; readonly text: string };
 
 export interface Sharing {

@@ -10,8 +10,7 @@ import { AgentThread } from './thread.js';
 import type { ThreadSetup } from './messages.js';
 
 const setup = workerData as ThreadSetup;
-if (import.meta.filename.endsWith('.cjs')) keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'));
+if (import.meta.filename.endsWith('.cjs'))
+  keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'));
 // In a thread, `exit` ends only the thread. That frees its locks.
-void new AgentThread(setup, parentPort as MessagePort)
-  .run()
-  .finally(() => process.exit());
+void new AgentThread(setup, parentPort as MessagePort).run().finally(() => process.exit());

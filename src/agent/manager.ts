@@ -6,7 +6,7 @@ import type { ManagerOptions } from '../manager/options.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { markServing, writeAccess } from './files.js';
-import { inheritVolumes } from './inherit-volumes.js';
+import { inheritVolumes, type Joiners } from './inherit-volumes.js';
 import type { ManagerInfo } from './messages.js';
 import { prepareEmptyDirectory } from './prepare.js';
 import { watchOwnToken } from './token.js';
@@ -20,6 +20,7 @@ export interface AgentManagerOptions {
   readonly hasPeers: boolean;
   readonly token: string | undefined;
   readonly nodeNumber: number;
+  readonly joiners: Joiners;
   /** Whether this agent had joined another. */
   readonly isTakeover: boolean;
   readonly stop: Promise<null>;
@@ -40,7 +41,7 @@ export async function startAgentManager(
   if (manager === null) return null;
   void manager.failed.then(onFailed);
   publishAccess(manager, joinToken, options).catch(onFailed);
-  inheritVolumes(manager, options.nodeNumber).catch(onFailed);
+  inheritVolumes(manager, options.nodeNumber, options.joiners).catch(onFailed);
   return manager;
 }
 

@@ -25,6 +25,8 @@ export interface EmbeddedPorts {
 export interface ThreadSetup extends ManagerSetup {
   /** Null for `quorate agent`, which neither joins another agent nor can be joined. */
   readonly embedded: EmbeddedPorts | null;
+  /** The absolute directory for volumes, if the user has chosen one. */
+  readonly volumes: string | undefined;
 }
 
 export interface ManagerInfo extends AgentAccess {
@@ -43,6 +45,13 @@ export const differentAgent = ({ directory, name, address }: ManagerInfo): Stora
     `The data directory ${directory} is in use by the agent ${name} at ${address}. To join it, give the same name, listen and initialCluster. To change them, stop it first.`,
   );
 
+/** Says whether this process must open or close the volumes. It is repeated until that is done. */
+export interface VolumesTurn {
+  readonly isKeeper: boolean;
+  /** Their directory, if the user has chosen one. */
+  readonly volumes: string | undefined;
+}
+
 /** A message to the thread. */
 export type AgentMessage = 'stop' | 'metrics';
 
@@ -53,6 +62,7 @@ export type ManagerMessage =
   | { readonly type: 'ready'; readonly info: ManagerInfo; readonly nodeNumber: number }
   /** The thread holds the directory's lock, and starts the manager. */
   | { readonly type: 'locked' }
+  | ({ readonly type: 'volumes' } & VolumesTurn)
   | { readonly type: 'metrics'; readonly text: string }
   /** Cloning an error drops its `code`. */
   | { readonly type: 'failed'; readonly error: Error; readonly code: unknown };

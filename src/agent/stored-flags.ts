@@ -4,7 +4,8 @@
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { replaceFileSync } from '../../storage/files.js';
+import { renameOverSync } from '../../system/entries.js';
+import { syncDirectorySync, writeAndSyncSync } from '../../system/sync.js';
 import type { ManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { getAgentFolder } from './files.js';
@@ -16,10 +17,13 @@ const NAMES = [
 
 const getPath = (directory: string): string => join(getAgentFolder(directory), 'options.json');
 
-const filter = (flags: ManagerOptions, keeps: (name: string, value: unknown) => boolean): ManagerOptions =>
-  Object.fromEntries(Object.entries(flags).filter((entry) => keeps(...entry)));
+const filter = (
+  flags: ManagerOptions,
+  keeps: (name: string, value: unknown) => boolean,
+): ManagerOptions => Object.fromEntries(Object.entries(flags).filter((entry) => keeps(...entry)));
 
-const withoutBackups = (flags: ManagerOptions) => filter(flags, (name) => !name.startsWith('backup'));
+const withoutBackups = (flags: ManagerOptions) =>
+  filter(flags, (name) => !name.startsWith('backup'));
 
 export class StoredFlags {
   /** The given flags without those that are `false`, which stands for the default. */
@@ -39,10 +43,14 @@ export class StoredFlags {
   }
 
   /** Writes only a change, so that an agent can start on a full disk. */
-  store(directory: string): void {
+  store(directory: string, nodeNumber: number): void {
     const flags = this.merge(directory);
-    if (JSON.stringify(flags) !== JSON.stringify(read(directory)))
-      replaceFileSync(getPath(directory), JSON.stringify({ directory, flags }), 0o600);
+    if (JSON.stringify(flags) === JSON.stringify(read(directory))) return;
+    // Processes that start together must not share a temporary file.
+    const temporary = `${getPath(directory)}.${nodeNumber}`;
+    writeAndSyncSync(temporary, JSON.stringify({ directory, flags }), 0o600);
+    renameOverSync(temporary, getPath(directory));
+    syncDirectorySync(getAgentFolder(directory));
   }
 }
 
@@ -54,6 +62,8 @@ function read(directory: string): ManagerOptions {
     // The backups of a copy would displace those of the original.
     return stored.directory === directory ? stored.flags : withoutBackups(stored.flags);
   } catch (error) {
-    throw new ConfigError(`${path} cannot be read (${(error as Error).message}): delete it, and give the options for backups and retention again`);
+    throw new ConfigError(
+      `${path} cannot be read (${(error as Error).message}): delete it, and give the options for backups and retention again`,
+    );
   }
 }

@@ -34,6 +34,9 @@ export class AgentThread {
   /** Null until this thread's own manager serves. */
   #info: ManagerInfo | null = null;
   #nodeNumber: number | null = null;
+  /** The directory for volumes that the agent with the manager has chosen or inherited. */
+  #volumes: string | undefined;
+  #onJoiner = (): void => {};
   #checkDirectory = (): void => {};
   /** Whether the application waits for metrics. The request is repeated after a takeover. */
   #wantsMetrics = false;
@@ -80,6 +83,7 @@ export class AgentThread {
     this.#post({ type: 'locked' });
     this.#nodeNumber ??= await this.#takeNode(directory);
     const nodeNumber = this.#nodeNumber;
+    this.#volumes = this.#setup.volumes ?? this.#volumes;
     const stored = this.#stored?.merge(realPath);
     this.#flags = { ...this.#flags, ...stored };
     // A process that has only joined does not load the manager.
@@ -90,6 +94,17 @@ export class AgentThread {
       hasPeers,
       token,
       nodeNumber,
+      joiners: {
+        isEmpty: () => this.#joiners.size === 0,
+        next: () =>
+          new Promise((resolve) => {
+            this.#onJoiner = resolve;
+          }),
+        announceKeeper: (nodeNumber) => {
+          this.#onKeeper(nodeNumber);
+          for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'keeper', nodeNumber });
+        },
+      },
       isTakeover,
       stop: this.#stop,
       logger: this.#createLogger({}),
@@ -98,7 +113,7 @@ export class AgentThread {
         this.#info = info;
         this.#post({ type: 'ready', info, nodeNumber });
         for (const joiner of this.#joiners)
-          sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags });
+          sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags, volumes: this.#volumes });
       },
     });
     if (manager === null) return;
@@ -139,6 +154,8 @@ export class AgentThread {
     directory: string,
   ): Promise<void> {
     if (message.type === 'metrics') return this.#sendMetrics(message.text);
+    if (message.type === 'keeper') return this.#onKeeper(message.nodeNumber);
+    this.#volumes = message.volumes;
     const { info } = message;
     const { name = info.name } = this.#flags;
     if (info.address !== address || info.name !== name) throw differentAgent(info);
@@ -149,7 +166,8 @@ export class AgentThread {
     this.#nodeNumber ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
     // A manager with a port cannot start without its server.
-    if (!this.#setup.usesSocket) await Promise.all([import('../manager/api/http/server.js'), import('../manager/metrics.js')]);
+    if (!this.#setup.usesSocket)
+      await Promise.all([import('../manager/api/http/server.js'), import('../manager/metrics.js')]);
     this.#post({
       type: 'ready',
       info: { ...info, directory: toRealPath(directory) },
@@ -158,13 +176,24 @@ export class AgentThread {
     this.#requestMetrics();
   }
 
+  #onKeeper(nodeNumber: number): void {
+    this.#post({
+      type: 'volumes',
+      isKeeper: nodeNumber === this.#nodeNumber,
+      volumes: this.#volumes,
+    });
+  }
+
   async #takeNode(directory: string): Promise<number> {
     const number = await lockNode(directory);
     recordInstallation(directory);
     try {
-      this.#stored?.store(toRealPath(directory));
+      this.#stored?.store(toRealPath(directory), number);
     } catch (error) {
-      this.#createLogger({}).log('warn', `the options for backups and retention were not stored: ${(error as Error).message}`);
+      this.#createLogger({}).log(
+        'warn',
+        `the options for backups and retention were not stored: ${(error as Error).message}`,
+      );
     }
     this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
     return number;
@@ -185,12 +214,18 @@ export class AgentThread {
 
   #accept(joiner: Socket): void {
     this.#joiners.add(joiner);
+    this.#onJoiner();
     joiner.on('close', () => this.#joiners.delete(joiner));
     joiner.on('data', () =>
       this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
     );
     if (this.#info !== null)
-      sendToJoiner(joiner, { type: 'ready', info: this.#info, flags: this.#flags });
+      sendToJoiner(joiner, {
+        type: 'ready',
+        info: this.#info,
+        flags: this.#flags,
+        volumes: this.#volumes,
+      });
   }
 
   #requestMetrics(): void {

@@ -141,6 +141,8 @@ export interface Embedding {
   ) => ConnectionPort;
   /** For agents: called when the worker has loaded its handlers. */
   readonly onControls?: (controls: WorkerControls) => void;
+  /** Whether the worker of another process may have the directory for volumes for a while. */
+  readonly sharesVolumes?: () => boolean;
 }
 
 export type HandlerOptions = Pick<WorkerOptions, 'handlers' | 'threads' | 'maxBlock'>;
@@ -155,6 +157,8 @@ export interface WorkerControls {
   readonly removeHandlers: RemoveHandlers;
   /** Gives volumes to a worker that has none. `isGiven` is true if the user has chosen `path`. */
   openVolumes(path: string, isGiven: boolean): Promise<void>;
+  /** Takes no more tasks with volumes, and frees their directory unless such a task still runs. */
+  closeVolumes(): Promise<void>;
 }
 
 /** Whether it is a name or an IP address, without a port or brackets. */

@@ -61,7 +61,7 @@ import type { Capabilities, Resources } from '../model/model.js';
 import { createMeter } from './resources/meter.js';
 import { UsageReporter } from './usage.js';
 import type { VolumeStore } from './resources/volume-store.js';
-import { Volumes } from './volumes/volumes.js';
+import { Volumes, VolumesLockedError } from './volumes/volumes.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 
 /**
@@ -113,6 +113,9 @@ export class Worker {
   readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
   readonly #volumes: Volumes;
+  /** False while it leaves its volumes to another worker. */
+  #offersVolumes = true;
+  #openingVolumes: Promise<void> | null = null;
   readonly #events: WorkerEmitter;
   readonly #closeExecutors: () => void;
   /** null if tasks may not run containers here. */
@@ -298,7 +301,7 @@ export class Worker {
         capacity: this.#capacity,
         devices: this.#devices.allocatable,
         secrets: this.#secrets?.names ?? [],
-        ...(this.#volumes.declared && { volumes: this.#volumes.declared }),
+        ...(this.#offersVolumes && this.#volumes.declared && { volumes: this.#volumes.declared }),
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.
@@ -418,11 +421,23 @@ export class Worker {
       removeHandlers: (options) => this.#removeHandlers(sets, first, options),
       openVolumes: async (path, isGiven) => {
         if (this.#stopping !== null) return;
-        const opening = this.#openVolumes(path, isGiven);
-        // A worker that stops meanwhile must wait, to free the directory.
-        this.#running = Promise.allSettled([this.#running, opening]).then(() => {});
-        await opening;
-        this.#session.reregister();
+        if (this.#volumes.declared === null) {
+          const opening = this.#openVolumes(path, isGiven, true);
+          // A worker that stops meanwhile must wait, to free the directory.
+          this.#openingVolumes = opening.catch(() => {});
+          await opening;
+        } else if (this.#offersVolumes) return;
+        this.#offersVolumes = true;
+        if (this.#volumes.declared !== null) this.#session.reregister();
+      },
+      closeVolumes: async () => {
+        if (this.#volumes.declared === null) return;
+        if (this.#offersVolumes) {
+          this.#offersVolumes = false;
+          await this.#updateSpec();
+        }
+        if (!this.#attempts.usesVolumes && !this.#volumes.generations.hasWriters)
+          await this.#volumes.close();
       },
     });
   }
@@ -522,7 +537,11 @@ export class Worker {
   }
 
   /** Without volumes it can still run all other tasks, so only a given directory must work. */
-  async #openVolumes(source: string | VolumeStore, isGiven: boolean): Promise<void> {
+  async #openVolumes(
+    source: string | VolumeStore,
+    isGiven: boolean,
+    mustWork = isGiven,
+  ): Promise<void> {
     const { embedded } = this.#options;
     const isolation = await this.isolation.catch(() => null);
     try {
@@ -535,8 +554,9 @@ export class Worker {
         await this.#volumes.openOnDemand(source, open);
       else await open();
     } catch (cause) {
+      if (cause instanceof VolumesLockedError && embedded?.sharesVolumes?.()) return;
       const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
-      if (!isGiven) this.#logger.log('warn', message);
+      if (!mustWork) this.#logger.log('warn', message);
       else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
     }
   }
@@ -767,6 +787,7 @@ export class Worker {
     await this.#running;
     // Close these only now, because run() may have opened them at any time before it ended.
     this.#claims.close();
+    if (this.#openingVolumes !== null) await this.#openingVolumes;
     await this.#volumes.close();
     this.#secrets?.close();
     await this.#metrics?.close();

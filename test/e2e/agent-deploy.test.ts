@@ -1,6 +1,15 @@
 /** What deployments and bundlers do to an application that runs. */
 import { spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, readdirSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -103,7 +112,11 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
       const late = fs.readdirSync('.').filter((name) => /^(docker|tar-stream)-|pl.json$/.test(name));
       console.log(late.length > 5, late.filter((name) => !require.cache[path.resolve(name)]));
     }));`;
-  const options = { cwd: join(packageRoot(), 'dist/lib'), encoding: 'utf8', timeout: 60_000 } as const;
+  const options = {
+    cwd: join(packageRoot(), 'dist/lib'),
+    encoding: 'utf8',
+    timeout: 60_000,
+  } as const;
   t.equal(spawnSync(process.execPath, ['-e', script], options).stdout, 'true []\n');
 });
 
@@ -118,7 +131,10 @@ t.test('backups and retention stay until an agent gives others', async (t) => {
   const script = await open();
   await (await open({ backupEvery: '1s', backupTo })).close();
   await old.close();
-  await waitFor('a backup by the script', () => existsSync(backupTo) && readdirSync(backupTo).length > 0);
+  await waitFor(
+    'a backup by the script',
+    () => existsSync(backupTo) && readdirSync(backupTo).length > 0,
+  );
   await script.close();
 
   const copy = join(home, 'copy');

@@ -1,7 +1,14 @@
 /** Several calls of `startAgent` on one directory: docs/operations/agent.md#several-processes. */
 import cluster from 'node:cluster';
 import { once } from 'node:events';
-import { chownSync, readlinkSync, statSync, symlinkSync } from 'node:fs';
+import {
+  appendFileSync,
+  chownSync,
+  existsSync,
+  readlinkSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { type AgentAccess, readAccess } from '../../src/agent/files.js';
@@ -90,6 +97,40 @@ t.test('processes that share a directory succeed each other under load', async (
     ({ attempts }) => attempts.filter(({ outcome }) => outcome === 'succeeded').length,
   );
   t.same([...new Set(successes)], [1], 'each acknowledged task succeeded once');
+});
+
+t.test('the volumes go to the process that has the handler, but not during a task', async (t) => {
+  const home = temporary(t);
+  const dataDir = join(home, 'data');
+  const options = { volumes: [{ name: 'notes' }], maxAttempts: 1 };
+  let finish = null as (() => void) | null;
+  const handlers = defineHandlers({
+    async hold(_, { volumes }) {
+      await new Promise<void>((resolve) => {
+        finish = resolve;
+      });
+      appendFileSync(join(volumes['notes'] as string, 'file'), 'b');
+    },
+  });
+  const worker = { volumes: join(home, 'chosen') };
+  const { client, close } = await startAgent({ dataDir, handlers, worker } as AgentOptions);
+  t.teardown(() => close());
+  await startApp(t, { dataDir }).ask('node');
+  const append = (text: string) =>
+    client.run('append', text, { ...options, signal: AbortSignal.timeout(60_000) });
+  t.equal(await append('a'), 'a');
+  const holding = client.run('hold', null, options);
+  await waitFor('the handler', () => finish !== null);
+  const appending = append('c');
+  await waitFor(
+    'the end of its turn',
+    async () => (await client.volumes.list())[0]?.state === 'missing',
+  );
+  finish?.();
+  await holding;
+  t.equal(await appending, 'abc');
+  await client.volumes.delete('notes');
+  await waitFor('the deletion', () => !existsSync(join(worker.volumes, 'notes')));
 });
 
 t.test('an agent with TLS is joined, but not at another address or by another user', async (t) => {

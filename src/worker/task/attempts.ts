@@ -292,6 +292,10 @@ export class Attempts {
     if (hasInstance) await this.#options.replacements.run(this.#idle());
   }
 
+  get usesVolumes(): boolean {
+    return [...this.#byEpoch.values()].some(({ assignment }) => assignment.volumes?.length);
+  }
+
   /** Stops watching the attempts that close() has left running. */
   detach(): void {
     for (const { run, assignment } of this.#byEpoch.values()) {

@@ -30,6 +30,10 @@ export class Generations {
     };
   }
 
+  get hasWriters(): boolean {
+    return this.#open.size > 0;
+  }
+
   /** What the next report must carry, if anything. */
   listUnreported(): VolumeRef[] | undefined {
     return this.#unreported.size === 0 ? undefined : [...this.#unreported.values()];

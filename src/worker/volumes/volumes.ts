@@ -40,6 +40,8 @@ const ORPHAN_POLL_MS = 200;
 /** By then the reaper has killed the programs of a killed worker (executors/exec/reaper.ts). */
 const REAPED_MS = 6000;
 
+export class VolumesLockedError extends Error {}
+
 export interface VolumesOptions {
   readonly execUser: ExecUser | null;
   readonly clock: Clock;
@@ -80,7 +82,7 @@ export class Volumes {
       const wasKilled = existsSync(path) && readdirSync(path).length > 0;
       if (wasKilled && !isSupervised) this.#reapedAt = this.#options.clock.nowMs() + REAPED_MS;
       this.#lock = await lockFolder(path);
-      if (this.#lock === null) throw new Error('another worker uses it');
+      if (this.#lock === null) throw new VolumesLockedError('another worker uses it');
     }
     const { logger, clock } = this.#options;
     this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger, clock) : source;
@@ -100,6 +102,7 @@ export class Volumes {
           onChange();
         })
         .finally(() => {
+          this.#opening = null;
           this.#openDeferred = null;
         }));
     const poll = (): void => {
@@ -115,7 +118,10 @@ export class Volumes {
     if (this.#store instanceof VolumeDirectory) this.#store.close();
     this.#store = null;
     this.#timer?.cancel();
-    await this.#lock?.release();
+    this.declared = null;
+    const lock = this.#lock;
+    this.#lock = null;
+    await lock?.release();
   }
 
   change(changes: VolumeChanges): void {

@@ -31,7 +31,7 @@ const PROGRAMS = { command: 'src/cli/main.js', 'manager-thread': 'src/agent/mana
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
   path.endsWith('.pl'),
 );
-/** Each asset of a worker is a JSON string, which an application's bundler takes along. */
+/** Each thread of a worker is a JSON string, which an application's bundler takes along. */
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
 
 const TABLE = 'dist/src/cli/lib/table.js';
@@ -52,10 +52,10 @@ const REPLACED: Record<string, string> = {
     export const packageVersion = () => '${version}';`,
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
-    const assets = {${[...SCRIPTS, ...THREADS].map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
+    const assets = {${THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
     export const startThread = (path, options) => new Worker(assets[path](), { ...options, eval: true });
-    // Read now, because an upgrade replaces the files under a running worker.
-    const scripts = {${SCRIPTS.map((path) => `'${path}': assets['${path}']()`)}};
+    // They are part of the code, because an upgrade replaces the files under a running worker.
+    const scripts = {${SCRIPTS.map((path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`)}};
     export const readScript = (path) => scripts[path];`,
 };
 
@@ -100,7 +100,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const { output } = await build({
     platform: 'node',
     tsconfig: false,
-    external: [...INSTALLED, /\.(js|pl)\.json$/],
+    external: [...INSTALLED, /\.js\.json$/],
     makeAbsoluteExternalsRelative: false,
     plugins: [forBundlers, plainExports],
     checks: { pluginTimings: false },
@@ -167,7 +167,6 @@ for (const path of THREADS) {
   );
 }
 for (const path of SCRIPTS) {
-  write(toAssetFile(path), JSON.stringify(read(`src/worker/${path}`)));
   // For the tests, which load the compiled files.
   copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);
 }

@@ -13,6 +13,7 @@ import {
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { inspect } from 'node:util';
 import t, { type Test } from '../exact-tap.js';
 import type { AgentOptions, startAgent } from '../../src/agent/index.js';
 import { StoredFlags } from '../../src/agent/stored-flags.js';
@@ -96,7 +97,11 @@ t.test('an agent finds its dependencies after they were moved or installed again
   const client = new QuorateClient({ managers: [second.address], token: second.token });
   t.teardown(() => client.close());
   const listing = client.queues.list();
-  await waitFor('the failure', () => errors.some((text) => text.includes('HTTP server')));
+  await waitFor(
+    'the failure',
+    () => errors.some((text) => text.includes('HTTP server')),
+    () => inspect({ listing, errors }),
+  );
   rmSync(modules, { recursive: true });
   symlinkSync(join(packageRoot(), 'node_modules'), modules);
   await t.resolves(listing);
@@ -110,7 +115,7 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
     worker.start().catch(() => {});
     process.once('worker', () => worker.close().then(() => {
       const late = fs.readdirSync('.').filter((name) => /^(docker|tar-stream)-|pl.json$/.test(name));
-      console.log(late.length > 5, late.filter((name) => !require.cache[path.resolve(name)]));
+      console.log(late.length >= 2, late.filter((name) => !require.cache[path.resolve(name)]));
     }));`;
   const options = {
     cwd: join(packageRoot(), 'dist/lib'),

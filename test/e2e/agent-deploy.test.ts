@@ -96,7 +96,7 @@ t.test('an agent finds its dependencies after they were moved or installed again
   await first.close();
   const client = new QuorateClient({ managers: [second.address], token: second.token });
   t.teardown(() => client.close());
-  const listing = client.queues.list();
+  const listing = Promise.resolve(client.queues.list());
   await waitFor(
     'the failure',
     () => errors.some((text) => text.includes('HTTP server')),

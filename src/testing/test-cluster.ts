@@ -140,6 +140,14 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       clock: this.#clock,
       logger: this.#logger,
     });
+    const close = worker.close.bind(worker);
+    worker.close = (closeOptions) => {
+      const closing = close(closeOptions);
+      // The default timeout would never end on a clock that stands still.
+      if (closeOptions?.timeout === undefined && worker.stats.running > 0)
+        void this.#settle().then(() => this.#runUntil(closing));
+      return closing;
+    };
     this.workers.push(worker);
     await worker.start();
     await this.#clock.idle();

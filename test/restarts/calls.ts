@@ -300,7 +300,11 @@ export class Draw {
     if (this.#random.chance(instance === undefined ? 0.3 : 0.8)) {
       const running = { ...attempt, state: 'running', progress: null } as const;
       const health = one('starting', 'healthy', 'healthy', 'healthy', 'unhealthy', 'waiting');
-      const imageDigest = `sha256:${one('a', 'b').repeat(64)}`;
+      const imageDigest = one(
+        `sha256:${'a'.repeat(64)}`,
+        `sha256:${'b'.repeat(64)}`,
+        `local:sha256:${'c'.repeat(64)}`,
+      );
       const status = { health, message: null, host: 'host', restarts: one(0, 0, 1), imageDigest };
       return instance === undefined
         ? one(

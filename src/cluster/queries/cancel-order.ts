@@ -16,7 +16,7 @@ const LAST = Number.MAX_SAFE_INTEGER;
 export class CancelOrder {
   /**
    * The workflows and parents whose cancel frees slots, and the pending tasks that must follow them.
-   * No order is safe for these, so `walk` yields them in a row, to be cancelled in one proposal.
+   * No order is safe for these, so `walk` yields them in a row, to be cancelled while nothing starts.
    */
   readonly together = new Set<TaskEntry>();
   readonly #state: ClusterState;

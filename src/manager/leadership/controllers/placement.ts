@@ -21,6 +21,7 @@ export class PlacementController implements Controller {
   readonly #context: ControllerContext;
   readonly #iterateSoon: () => void;
   #isWoken = true;
+  #holds = 0;
   #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   #unswept: Iterator<NodeEntry> | null = null;
 
@@ -36,6 +37,17 @@ export class PlacementController implements Controller {
     this.#isWoken = true;
     const node = nodeId && this.#context.host.state.nodes.get(nodeId);
     if (node) this.scheduler.reopen(node);
+  }
+
+  /** Assigns nothing until `work` has ended, so it must not wait for a client or a worker. */
+  async holdDuring(work: () => Promise<void>): Promise<void> {
+    this.#holds++;
+    try {
+      await work();
+    } finally {
+      this.#holds--;
+      this.wake();
+    }
   }
 
   onEvent(event: ClusterEvent): void {
@@ -87,6 +99,7 @@ export class PlacementController implements Controller {
   }
 
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
+    if (this.#holds > 0) return [];
     const pairs = this.scheduler.plan(...args);
     this.#context.stats.planned += pairs.length;
     if (this.scheduler.hasMore) {

@@ -25,7 +25,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     const toTarget = (task: TaskEntry): Target => ({
       id: task.id,
       bytes: taskBytes(task) + reason.length,
-      extendsSlice: order.together.has(task),
+      holdsPlacement: order.together.has(task),
       decide() {
         const { state } = task.status;
         if (tasks.get(task.id) !== task) return state === 'cancelled' ? 'changed' : 'skipped';

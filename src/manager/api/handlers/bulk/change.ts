@@ -20,8 +20,8 @@ export interface Target {
   readonly id: TaskId;
   /** The size of the task, which its command writes again. */
   readonly bytes: number;
-  /** Whether the next task should be in the same slice, even if that is full. */
-  readonly extendsSlice?: boolean;
+  /** Whether no task may start between the change of this one and that of the next. */
+  readonly holdsPlacement?: boolean;
   /** Looks at the task just before its proposal. Returns a verdict if it needs no command. */
   decide(): Command | Verdict;
   onRejected?(error: QuorateError): void;
@@ -60,13 +60,11 @@ export function parseBulkPosition(text: string): Position {
 const formatPosition = ({ start, total, changed }: Position): string =>
   [start.revision, start.queuedSeq, start.finishedSeq, start.at, total, changed].join(':');
 
-/** The limits of one call. A slice is one proposal, so no task starts in the middle of it. */
+/** The limits of a search in one call, and of a slice. A slice is one proposal. */
 const MAX_SEARCH_MS = 500;
 export const MAX_SLICE_TASKS = 500;
 const MAX_SLICE_BYTES = 512 << 10;
 const MAX_SLICE_VISITS = 20_000;
-/** A slice that is extended has this many times those limits. */
-const EXTENSION = 8;
 /** Further rejections are only counted. */
 const MAX_LISTED_REJECTIONS = 100;
 
@@ -130,7 +128,7 @@ export class BulkChange implements OpenChange {
       await replica.work.resume('request');
       if (requireLeadership(replica) !== leadership) throw replica.noLeader();
     }
-    if (this.#plan !== null && !isDryRun) await this.#changeSlice(this.#plan);
+    if (this.#plan !== null && !isDryRun) await this.#changeSlices(this.#plan);
     const isSearching = this.#plan === null;
     const position = formatPosition({ start, total: this.#total, changed: this.#changed });
     return {
@@ -155,8 +153,24 @@ export class BulkChange implements OpenChange {
     for (const id of missing) this.#reject(id, taskNotFound(id));
   }
 
-  async #changeSlice({ targets }: Plan): Promise<void> {
+  /** Changes one slice, and further ones until tasks may start again. */
+  async #changeSlices({ targets }: Plan): Promise<void> {
+    const { replica } = this.#selection;
+    const leadership = requireLeadership(replica);
+    const mustContinue = (): boolean => this.#slice.at(-1)?.holdsPlacement === true;
     if (this.#slice.length === 0) this.#slice = takeSlice(targets);
+    if (!mustContinue()) return this.#changeSlice();
+    await leadership.placement.holdDuring(async () => {
+      while (mustContinue()) {
+        await this.#changeSlice();
+        if (requireLeadership(replica) !== leadership) throw replica.noLeader();
+        this.#slice = takeSlice(targets);
+      }
+      await this.#changeSlice();
+    });
+  }
+
+  async #changeSlice(): Promise<void> {
     const decided = this.#slice.map((target) => ({ target, decision: target.decide() }));
     const commands = decided.map(({ decision }) => decision).filter(isCommand);
     const outcomes =
@@ -203,14 +217,12 @@ const isCommand = (decision: Command | Verdict): decision is Command =>
 function takeSlice(targets: Plan['targets']): Target[] {
   const slice: Target[] = [];
   let bytes = 0;
-  let scale = 1;
-  for (let visits = 0; visits < scale * MAX_SLICE_VISITS; visits++) {
+  for (let visits = 0; visits < MAX_SLICE_VISITS; visits++) {
     const { done, value } = targets.next();
     if (done === true) break;
     if (value === null) continue;
     bytes += value.bytes;
-    scale = value.extendsSlice === true ? EXTENSION : 1;
-    if (slice.push(value) >= scale * MAX_SLICE_TASKS || bytes >= scale * MAX_SLICE_BYTES) break;
+    if (slice.push(value) >= MAX_SLICE_TASKS || bytes >= MAX_SLICE_BYTES) break;
   }
   return slice;
 }

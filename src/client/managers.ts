@@ -39,6 +39,7 @@ interface ManagerState {
   permanent: Problem | null;
   failedAt: number;
   failedTerm: number;
+  retryWindowMs?: number;
 }
 
 interface Waiter {
@@ -143,6 +144,12 @@ export class Managers {
     if (this.#hasDiscovered || this.#managers.size > 1) return;
     this.#hasDiscovered = true;
     this.#hasDiscovered = await this.discover(address, timeoutMs);
+  }
+
+  /** The shortest time for which a manager has said that it remembers a submit, or Infinity. */
+  get retryWindowMs(): number {
+    const all = [...this.#managers.values()];
+    return Math.min(...all.map((each) => each.retryWindowMs ?? Number.POSITIVE_INFINITY));
   }
 
   /** Reports that `address` served a call. */
@@ -293,6 +300,7 @@ export class Managers {
     } else if (result.response.leader === null)
       manager.status = `knows no leader in term ${result.response.term}`;
     else {
+      manager.retryWindowMs = result.response.retryWindowMs;
       manager.status = `says ${result.response.leader.address} leads term ${result.response.term}`;
       this.#onLeaderNamed(result.response.leader.address, result.response.term, manager);
     }

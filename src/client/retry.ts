@@ -19,6 +19,8 @@ export interface RetryLimits {
   /** The limit for one attempt at one manager. */
   readonly attemptMs: number;
   readonly signal?: AbortSignal;
+  /** When an earlier operation began that may have carried out the same submit. */
+  readonly ambiguousSince?: number | undefined;
 }
 
 /** `ambiguous` means that an earlier attempt had no response, and may have been carried out. */
@@ -36,7 +38,7 @@ const FAIR_ATTEMPT_MS = 250;
 /**
  * Carries out one operation. Repeats it, also at other managers, until it gets a response or
  * `timeoutMs` is over. That is safe, because all operations of the API can be sent again when their
- * outcome is unknown.
+ * outcome is unknown. For a submit, that holds only within the managers' retry window.
  *
  * @throws QuorateError noLeader, overloaded, or outcomeUnknown when a write may have been carried
  * out; the signal's reason when aborted.
@@ -54,6 +56,8 @@ export async function execute<Name extends RouteName>(
     routes[name].where === 'local' ||
     (input.query as { readonly consistency?: string }).consistency === 'stale';
   let ambiguous = false;
+  let { ambiguousSince } = limits;
+  let sentAt = startedAt;
   let overloads = 0;
   let code: ErrorCode = 'noLeader';
   let last = 'no manager names a leader';
@@ -69,6 +73,10 @@ export async function execute<Name extends RouteName>(
     if (leftMs <= 0 && managers.target === null && !leaderless) break;
     const permanent = managers.permanentErrorSince(startedAt);
     if (permanent !== null) return { kind: 'rejected', problem: permanent, ambiguous };
+    if (ambiguous) ambiguousSince ??= sentAt;
+    sentAt = deadlineAt - leftMs;
+    if (ambiguousSince !== undefined && SUBMITS.has(name))
+      checkRetryWindow(sentAt - ambiguousSince, managers.retryWindowMs);
     const result = await attemptAt(
       context,
       address,
@@ -127,6 +135,19 @@ export async function execute<Name extends RouteName>(
   throw new QuorateError(
     code,
     `${summary} ${code === 'overloaded' ? 'Send less, or try again later.' : 'Check that a majority of the managers runs and can be reached.'}`,
+  );
+}
+
+const SUBMITS: ReadonlySet<RouteName> = new Set(['submitTask', 'submitTasks', 'submitWorkflow']);
+/** The rest of the retry window is left for the repeat to reach the log. */
+const USABLE_WINDOW_SHARE = 0.9;
+
+/** After the retry window, a task may have run and been forgotten, and a repeat would run it again. */
+function checkRetryWindow(elapsedMs: number, windowMs: number): void {
+  if (elapsedMs <= USABLE_WINDOW_SHARE * windowMs) return;
+  throw new QuorateError(
+    'outcomeUnknown',
+    `the submit may have been carried out ${Math.round(elapsedMs)} ms ago. It is not repeated, because the managers may forget a task after ${windowMs} ms. Submit it again with the same id if its queue keeps finished tasks for longer, or raise --retry-window.`,
   );
 }
 

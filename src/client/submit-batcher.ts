@@ -135,8 +135,10 @@ export class SubmitBatcher {
     batch: readonly Submission[],
     timeoutMs = this.#options.timeoutMs,
     waitMs = 0,
+    ambiguousSince?: number,
   ): Promise<void> {
-    const deadline = this.#clock.nowMs() + timeoutMs;
+    const startedAt = this.#clock.nowMs();
+    const deadline = startedAt + timeoutMs;
     this.stats.requests++;
     this.stats.tasks += batch.length;
     try {
@@ -151,7 +153,11 @@ export class SubmitBatcher {
           query: waitMs === 0 ? {} : { wait: waitMs },
           body: batch.map((submission) => submission.task),
         },
-        { timeoutMs: timeoutMs + waitMs, attemptMs: attemptMs + waitMs + transferMs },
+        {
+          timeoutMs: timeoutMs + waitMs,
+          attemptMs: attemptMs + waitMs + transferMs,
+          ambiguousSince,
+        },
       );
       if (result.kind === 'ok') {
         const { results } = result.response;
@@ -162,7 +168,10 @@ export class SubmitBatcher {
           );
         const leftMs = deadline - this.#clock.nowMs();
         const rest = settleFinal(batch, results, result.ambiguous, leftMs > 0);
-        if (rest.length > 0) await this.#send(rest, leftMs);
+        if (rest.length === 0) return;
+        const isAmbiguous =
+          result.ambiguous || results.some(({ error }) => error?.code === 'outcomeUnknown');
+        await this.#send(rest, leftMs, 0, ambiguousSince ?? (isAmbiguous ? startedAt : undefined));
         return;
       }
       const { code, detail, path, reason } = result.problem;

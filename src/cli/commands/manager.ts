@@ -39,7 +39,7 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   maxReserveBytes:
     'the largest reserve file (it grows with the data, from 32 MiB to 1 % of the disk), which is freed when the disk is full; 0 for none',
   taskRetentionMs: 'how long finished tasks are kept, unless their queue has a retention',
-  retryWindowMs: 'the minimum retention; must exceed the request timeout of the clients',
+  retryWindowMs: 'the minimum retention, and for how long clients may repeat a submit',
   lostNodeRetentionMs: 'how long lost nodes are listed',
   logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };

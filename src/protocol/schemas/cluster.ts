@@ -12,6 +12,7 @@ export const LeaderResponseSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
   term: Type.Integer(),
   cluster: ClusterRefSchema,
+  retryWindowMs: Type.Integer({ description: 'For how long a submit can be repeated safely' }),
 });
 /** The leader of a Raft term with its base URL, or null if none is known. */
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;

@@ -797,3 +797,23 @@ t.test(
       }
   },
 );
+
+t.test('a submit that may have arrived is repeated only within the retry window', async (t) => {
+  for (const [first, outageMs, code] of [
+    ['lose', 40_000, undefined],
+    ['lose', 70_000, 'outcomeUnknown'],
+    [refusal('overloaded'), 70_000, undefined],
+  ] as const) {
+    const { clock, cluster, client } = setUp({ requestTimeout: 300_000 });
+    let calls = 0;
+    cluster.intercept = ({ name }) => {
+      if (name !== 'submitTasks') return null;
+      return calls++ === 0 ? first : refusal('overloaded');
+    };
+    const submit = outcome(client.submit({ run }));
+    await clock.advance(outageMs);
+    cluster.intercept = () => null;
+    await clock.advance(10_000);
+    t.same([submit.done, submit.error?.code], [true, code]);
+  }
+});

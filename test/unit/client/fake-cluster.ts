@@ -291,6 +291,7 @@ export class FakeCluster {
             : { serverId: this.addresses.indexOf(this.leader) + 1, address: this.leader },
         term: this.term,
         cluster: this.#clusterOf(address),
+        retryWindowMs: 60_000,
       });
     // Every manager forwards calls to the leader.
     if (this.leader === null || this.down.has(this.leader))

@@ -31,6 +31,7 @@ export function clusterHandlers(options: HandlersOptions) {
         leader: leader === null ? null : { serverId: leader.id, address: leader.api },
         term: replica.status().term,
         cluster: getClusterRef(replica),
+        retryWindowMs: options.config.limits.retryWindowMs,
       };
     },
 

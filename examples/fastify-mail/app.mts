@@ -13,7 +13,7 @@ export type MailHandlers = ReturnType<typeof createHandlers>;
 
 export async function createApp(client: QuorateClient<MailHandlers>) {
   // The limit holds for all workers together.
-  await client.queues.upsert('mail', { rateLimit: { max: 10, per: '1m', burst: 1 } });
+  await client.queues.upsert('mail', { rateLimit: { max: 10, per: '1m' } });
   const app = Fastify();
   const body = {
     type: 'object',

@@ -39,11 +39,16 @@ export const toSchedulingQueue = (kind: TaskKind, queue: string): string =>
 export const QUEUE_SETTINGS = QUEUE_PATCH.default;
 export type QueueSettings = typeof QUEUE_SETTINGS;
 
-/** A token bucket: any interval of t milliseconds has at most burst + t x max / per starts. */
+/** With `burst` it is a TokenBucket. Without, no interval of `per` has more than `max` starts. */
 export type RateLimit = NonNullable<QueueSettings['rateLimit']>;
 
+/** Any interval of t milliseconds has at most burst + t x max / per starts. */
+export interface TokenBucket extends RateLimit {
+  readonly burst: number;
+}
+
 /** A rate limit as a worker gets it. `key` is `QUEUE` or `QUEUE/GROUP`. */
-export interface KeyedRateLimit extends RateLimit {
+export interface KeyedRateLimit extends TokenBucket {
   readonly key: string;
 }
 

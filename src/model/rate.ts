@@ -1,10 +1,30 @@
-import type { RateBucket, RateLimit, StartLimits } from './queue.js';
+import type { RateBucket, RateLimit, StartLimits, TokenBucket } from './queue.js';
 import type { ClusterTime } from './time.js';
 
 /** The arithmetic of limits. A null bucket has its whole burst left. */
 
-const levelAt = (bucket: RateBucket | null, { max }: RateLimit, nowMs: ClusterTime): number =>
-  bucket === null ? 0 : Math.max(0, bucket.level - Math.max(0, nowMs - bucket.at) * max);
+/** A limit without `burst` catches up on this much delay of the leader, or a tenth of its period. */
+const CATCH_UP_MS = 50;
+
+/** The most starts at once. */
+export const burstOf = ({ max, per, burst }: RateLimit): number =>
+  burst ?? Math.ceil((max * Math.min(CATCH_UP_MS, per / 10)) / per);
+
+/** The starts that a bucket regains in a period. A burst that nobody asked for is part of `max`. */
+const refillOf = (limit: RateLimit): number =>
+  limit.burst === null ? limit.max - burstOf(limit) + 1 : limit.max;
+
+/** The bucket that enforces a limit. */
+export const toTokenBucket = (limit: RateLimit): TokenBucket => ({
+  max: refillOf(limit),
+  per: limit.per,
+  burst: burstOf(limit),
+});
+
+const levelAt = (bucket: RateBucket | null, limit: RateLimit, nowMs: ClusterTime): number =>
+  bucket === null
+    ? 0
+    : Math.max(0, bucket.level - Math.max(0, nowMs - bucket.at) * refillOf(limit));
 
 export const chargeStart = (
   bucket: RateBucket | null,
@@ -19,8 +39,8 @@ export function rateOpensAt(
   starts = 1,
 ): ClusterTime {
   if (bucket === null || limit === null) return 0;
-  const excess = bucket.level - (limit.burst - starts) * limit.per;
-  return excess <= 0 ? 0 : bucket.at + Math.ceil(excess / limit.max);
+  const excess = bucket.level - (burstOf(limit) - starts) * limit.per;
+  return excess <= 0 ? 0 : bucket.at + Math.ceil(excess / refillOf(limit));
 }
 
 /** Carries the starts that are still charged over to another limit, up to its burst. */
@@ -32,7 +52,7 @@ export function convertBucket(
 ): RateBucket | null {
   if (bucket === null || from === null || to === null) return null;
   if (from.max === to.max && from.per === to.per && from.burst === to.burst) return bucket;
-  const starts = Math.min(to.burst, levelAt(bucket, from, nowMs) / from.per);
+  const starts = Math.min(burstOf(to), levelAt(bucket, from, nowMs) / from.per);
   return { level: Math.ceil(starts * to.per), at: nowMs };
 }
 
@@ -49,5 +69,5 @@ export function countAllowed(
   let bucket = used?.bucket ?? null;
   for (const at of starts) bucket = chargeStart(bucket, rateLimit, at);
   const charged = Math.ceil(levelAt(bucket, rateLimit, nowMs) / rateLimit.per);
-  return Math.min(free, rateLimit.burst - charged);
+  return Math.min(free, burstOf(rateLimit) - charged);
 }

@@ -204,12 +204,12 @@ function parseVolume(text: string): object {
 }
 
 function parseRate(text: string, flag: string): unknown {
-  const [, max, per, burst = max] = /^(\d+)\/([^,]+)(?:,burst=(\d+))?$/.exec(text) ?? [];
+  const [, max, per, burst] = /^(\d+)\/([^,]+)(?:,burst=(\d+))?$/.exec(text) ?? [];
   if (per === undefined)
     throw new UsageError(`${flag} ${text}: write it as 100/1m, or as 100/1m,burst=10`);
   return {
     max: Number(max),
     per: parse.parseDurationFlag(per.replace(/^(?=[a-z])/, '1'), flag),
-    burst: Number(burst),
+    ...(burst !== undefined && { burst: Number(burst) }),
   };
 }

@@ -1,3 +1,4 @@
+import { toTokenBucket } from '../../model/rate.js';
 import { getApplication } from '../../cluster/queries/applications.js';
 import { findLocalImage } from '../../model/local-images.js';
 import { resolveReference } from '../../cluster/queries/addresses.js';
@@ -227,8 +228,8 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues):
     spec.own.group === '' ? null : getGroupLimits(settings, spec.own.group).rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
   const rateLimits = [
-    settings.rateLimit && { key: name, ...settings.rateLimit },
-    groupLimit && { key: `${name}/${spec.own.group}`, ...groupLimit },
+    settings.rateLimit && { key: name, ...toTokenBucket(settings.rateLimit) },
+    groupLimit && { key: `${name}/${spec.own.group}`, ...toTokenBucket(groupLimit) },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };
 }

@@ -14,7 +14,6 @@ import {
 } from './option.js';
 import { TASK_ROWS } from './task.js';
 import {
-  adjust,
   boolean,
   duration,
   integer,
@@ -64,7 +63,11 @@ const COUNT = integer(1, 1_000_000);
 const RATE = object({
   max: option(COUNT, { description: 'Starts in each period' }),
   per: option(duration({ min: '1ms', max: '31d' }), { description: 'The period' }),
-  burst: option(COUNT, { default: 0, description: 'The most starts at once', defaultText: 'max' }),
+  burst: option(COUNT, {
+    default: null,
+    description:
+      'Starts that are allowed at once, ahead of the steady rate. Without it, starts are spread evenly, and no period has more than max',
+  }),
 });
 
 const limits = (whose: string) => ({
@@ -74,9 +77,9 @@ const limits = (whose: string) => ({
   }),
   rateLimit: option(
     {
-      ...adjust(RATE, (rate) => ({ ...rate, burst: rate.burst || rate.max })),
+      ...RATE,
       format: ({ max, per, burst }: Values<typeof RATE.fields>) =>
-        `${max} per ${formatExactDuration(per)}, burst ${burst}`,
+        `${max} per ${formatExactDuration(per)}${burst === null ? '' : `, burst ${burst}`}`,
     },
     { default: null, description: `The most starts of ${whose} in a period`, syntax: 'rate' },
   ),

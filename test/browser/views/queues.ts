@@ -79,7 +79,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     (await client.queues.get('billing')).settings,
     {
       concurrency: 7,
-      rateLimit: { max: 30, per: 300_000, burst: 30 },
+      rateLimit: { max: 30, per: 300_000, burst: null },
       weight: 3,
       perGroup: { concurrency: 2 },
     },

@@ -73,7 +73,8 @@ export class QueueChecker {
     starts.push(this.#nowMs);
     starts.forEach((at, index) => {
       const [count, ms] = [starts.length - index, this.#nowMs - at];
-      const spare = burst + (ms * max) / per - count;
+      const spare =
+        (burst === null ? max * (1 + Math.floor(ms / per)) : burst + (ms * max) / per) - count;
       if (spare < -1e-6)
         fail('limits', `${subject} as one of ${count} in ${ms} ms: ${JSON.stringify(rateLimit)}`);
       if (spare < 1 && count > 1) this.stats.atRate++;

@@ -8,7 +8,13 @@ import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { MAX_QUEUES, QUEUE_SETTINGS, type QueuePatch } from '../../../src/model/queue.js';
+import {
+  MAX_QUEUES,
+  QUEUE_SETTINGS,
+  type QueuePatch,
+  type RateBucket,
+} from '../../../src/model/queue.js';
+import { chargeStart, rateOpensAt } from '../../../src/model/rate.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { bare, Cluster, submit } from './helpers.js';
 
@@ -423,5 +429,44 @@ t.test(
       pendingReasons: { scheduled: 1, paused: 2, capacity: 0 },
       oldestDueAgeMs: 500,
     });
+  },
+);
+
+t.test(
+  'without a burst no period has more than max starts, and a backlog gets 94 % of them',
+  async (t) => {
+    for (const [max, per] of [
+      [1, 1000],
+      [100, 60_000],
+      [100, 1000],
+      [5000, 1000],
+      [9999, 60_000],
+    ] as const) {
+      const limit = { max, per, burst: null };
+      const starts: number[] = [];
+      let bucket: RateBucket | null = null;
+      // The leader acts only every 23 ms.
+      for (let nowMs = 0; nowMs < 4 * per; nowMs += 23)
+        while (rateOpensAt(bucket, limit) <= nowMs) {
+          bucket = chargeStart(bucket, limit, nowMs);
+          starts.push(nowMs);
+        }
+      t.ok(
+        starts.slice(max).every((at, n) => at - (starts[n] as number) >= per),
+        `at most ${max}`,
+      );
+      t.ok(starts.length >= 0.94 * 4 * max, `${starts.length} of ${4 * max}`);
+    }
+    for (const limit of Object.values(SCOPES)) {
+      const c = new Queues(
+        9,
+        limit({ rateLimit: { max: 4, per: 1000, burst: null } }),
+        ...many('a', 8),
+      );
+      t.same(
+        [0, 249, 1, HOUR].map((ms) => c.wait(ms).startAll().length),
+        [1, 0, 1, 1],
+      );
+    }
   },
 );

@@ -71,7 +71,7 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
   mount: [['/a:/b', [MOUNT], [{ ...MOUNT, readOnly: false }]]],
   number: same(0.5, 7),
   pair: [['A=1', { A: '1' }]],
-  rate: [['5/1m', { max: 5, per: '1m' }, { max: 5, per: 60_000, burst: 5 }]],
+  rate: [['5/1m', { max: 5, per: '1m' }, { max: 5, per: 60_000, burst: null }]],
   secret: [['KEY', ['KEY']]],
   signal: [['int', 'SIGINT']],
   size: [['1GiB', 1024]],

@@ -56,7 +56,7 @@ t.test('each queue names the limit that binds, and not one that is only set', as
       'limit for each group: 1 every 90s',
     ],
     ['ordered', { ordered: true }, { group: 'g' }, 'order: one task at a time in each group'],
-    ['crowded', { rateLimit: { max: 9, per: '1m' } }, {}, 'no node has room'],
+    ['crowded', { rateLimit: { max: 9, per: '1m', burst: 9 } }, {}, 'no node has room'],
     ['huge', { concurrency: 1 }, { resources: { slots: 99 } }, 'no node can run its tasks'],
     ['later', { concurrency: 1 }, { delay: '3d' }, null],
   ];

@@ -51,7 +51,7 @@ async function open(slots = 10) {
 }
 
 t.test('a service uses none of the limits of the queue with its name', async (t) => {
-  for (const limits of [{ concurrency: 2 }, { rateLimit: { max: 2, per: '1h' } }]) {
+  for (const limits of [{ concurrency: 2 }, { rateLimit: { max: 2, per: '1h', burst: 2 } }]) {
     const { submit, get, setQueue, deploy } = await open();
     await setQueue('mail', limits);
     await deploy('mail', 2);

@@ -16,7 +16,7 @@ import type {
   TurnRank,
 } from '../entries.js';
 import { Heap, setHeapIndex } from '../heap.js';
-import { rateOpensAt } from '../../../model/rate.js';
+import { burstOf, rateOpensAt } from '../../../model/rate.js';
 import { groupBytes, LANE_BYTES } from '../sizes.js';
 
 /** The groups of a queue, and the index of those that may start a task (docs/decisions/scheduling.md). */
@@ -222,7 +222,7 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   group.touched = false;
   if (first === null && group.active === 0) {
     const { rateLimit } = getGroupLimits(settings, group.name);
-    const recoversAt = rateOpensAt(bucket, rateLimit, rateLimit?.burst);
+    const recoversAt = rateLimit === null ? 0 : rateOpensAt(bucket, rateLimit, burstOf(rateLimit));
     if (bucket === null && heldUntil === 0) dropGroup(queues, group);
     else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
     return false;

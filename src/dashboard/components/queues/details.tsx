@@ -120,7 +120,7 @@ const formatLimit = (max: number | null): string => (max === null ? 'no limit' :
 const formatRate = (rate: RateLimit | null): string =>
   rate === null
     ? 'no limit'
-    : `${count(rate.max)} per ${formatExactDuration(rate.per)}, burst ${count(rate.burst)}`;
+    : `${count(rate.max)} per ${formatExactDuration(rate.per)}${rate.burst === null ? '' : `, burst ${count(rate.burst)}`}`;
 
 export function Settings({ queue: { settings } }: { readonly queue: QueueView }) {
   const {

@@ -40,7 +40,7 @@ export function LimitsDialog({
       {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
       {input(`${prefix}max`, 'Rate: starts', 'no limit')}
       {input(`${prefix}per`, 'Per', '1s', fields[`${prefix}max`] === '')}
-      {input(`${prefix}burst`, 'Burst', 'as starts', fields[`${prefix}max`] === '')}
+      {input(`${prefix}burst`, 'Burst', 'none', fields[`${prefix}max`] === '')}
     </fieldset>
   );
   return (
@@ -83,7 +83,7 @@ function toFields(settings: QueueView['settings']): Fields {
     [`${prefix}concurrency`]: String(concurrency ?? ''),
     [`${prefix}max`]: String(rate?.max ?? ''),
     [`${prefix}per`]: rate === null ? '' : formatExactDuration(rate.per),
-    [`${prefix}burst`]: rate === null || rate.burst === rate.max ? '' : String(rate.burst),
+    [`${prefix}burst`]: String(rate?.burst ?? ''),
   });
   return {
     ...limits('', settings),

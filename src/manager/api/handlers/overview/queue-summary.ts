@@ -1,3 +1,4 @@
+import { burstOf } from '../../../../model/rate.js';
 import { collectQueueNames, queueView } from '../../../../cluster/queries/queues.js';
 import type { QueueEntry } from '../../../../cluster/state/entries.js';
 import { Heap } from '../../../../cluster/state/heap.js';
@@ -98,7 +99,7 @@ function rankQueue(
 /** The wait of the oldest due task so far, or the time that the rate limit needs for all. */
 function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: ClusterTime): number {
   const drainMs =
-    rateLimit === null ? 0 : ((due.size - rateLimit.burst) * rateLimit.per) / rateLimit.max;
+    rateLimit === null ? 0 : ((due.size - burstOf(rateLimit)) * rateLimit.per) / rateLimit.max;
   return Math.max(nowMs - (due.oldestAt ?? nowMs), drainMs);
 }
 

@@ -24,8 +24,6 @@ const isSection = (value: unknown): value is Record<string, unknown> =>
 /** What a diff knows about a field: its default, whether it is a duration, and its own fields. */
 export interface Shape {
   readonly default?: unknown;
-  /** If it is the name of a field beside this one, that field's value is the default. */
-  readonly defaultText?: string | undefined;
   readonly syntax?: string | undefined;
   readonly fields?: { readonly [name: string]: Shape } | undefined;
   /** For a section whose fields have names of the user's choice. */
@@ -49,8 +47,6 @@ export function diff(
     const shapes = new Map(Object.entries(shape.fields ?? {}));
     const [a, b] = [before, after].map((value) => {
       const values = new Map(Object.entries(value ?? {}));
-      for (const [name, { defaultText }] of shapes)
-        if (defaultText && values.get(name) === values.get(defaultText)) values.delete(name);
       if (
         shapes.has('maxDelay') &&
         values.get('maxDelay') === getDefaultMaxDelay(values.get('delay') as number)

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkJsonInput } from '../../../../client/check-input.js';
 import { parseDurationOption } from '../../../../client/duration.js';
-import { MAX_JSON_DEPTH } from '../../../../model/model.js';
+import { checkJsonLoss } from '../json-loss.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
@@ -25,11 +25,7 @@ export function checkName(name: string, mask: SecretMask): void {
 export function encodeStored(name: string, value: unknown, mask: SecretMask): SerializedValue {
   const payload = encodeValue(value ?? null);
   if (payload === undefined) throw new TypeError(`its value is a ${typeof value}, and not JSON`);
-  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH);
-  if (loss !== null)
-    throw new TypeError(
-      `value${loss.slice(-200)}, which JSON would lose: convert it to a string, number, array or plain object`,
-    );
+  checkJsonLoss(value);
   if (limitedBytes(payload) > MAX_ITEM_BYTES)
     throw codedError(
       'checkpointsTooLarge',
@@ -37,20 +33,6 @@ export function encodeStored(name: string, value: unknown, mask: SecretMask): Se
     );
   checkSecrets(name, payload, mask);
   return payload;
-}
-
-/** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
-function findLoss(value: unknown, levels: number): string | null {
-  if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
-  if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
-  if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
-  if (!Array.isArray(value) && Object.prototype.toString.call(value) !== '[object Object]')
-    return ` is an instance of ${value.constructor?.name}`;
-  for (const [key, part] of Object.entries(value)) {
-    const loss = findLoss(part, levels - 1);
-    if (loss !== null) return `.${key}${loss}`;
-  }
-  return null;
 }
 
 export function encodeChildren(

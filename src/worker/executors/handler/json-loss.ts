@@ -1,0 +1,26 @@
+import { types } from 'node:util';
+import { MAX_JSON_DEPTH } from '../../../model/model.js';
+
+/** Throws a TypeError if JSON would drop a part of what a handler or step has returned. */
+export function checkJsonLoss(value: unknown): void {
+  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH);
+  if (loss !== null)
+    throw new TypeError(
+      `value${loss.slice(-200)}, which JSON would lose: convert it to a string, number, array or plain object`,
+    );
+}
+
+/** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
+function findLoss(value: unknown, levels: number): string | null {
+  if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
+  if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
+  if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
+  const isArray = Array.isArray(value);
+  if (!isArray && Object.prototype.toString.call(value) !== '[object Object]')
+    return ` is an instance of ${value.constructor?.name}`;
+  for (const key of isArray ? value.keys() : Object.keys(value)) {
+    const loss = findLoss((value as Record<string, unknown>)[key], levels - 1);
+    if (loss !== null) return `.${key}${loss}`;
+  }
+  return null;
+}

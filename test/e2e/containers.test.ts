@@ -92,6 +92,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.match((await client.waitFor('reader:7', WAIT)).result, {
       output: /^7\n\{"id":"source","state":"succeeded",.*"output":"one\\n","error":null\}\n$/,
     });
+    await client.waitFor('reader', WAIT);
+    await client.deleteTask('reader:7');
+    await client.submit(sh('too-late', 'true', { dependsOn: ['reader'] }));
+    t.match((await client.waitFor('too-late', WAIT)).result, {
+      errors: [{ code: 'resultPurged' }],
+    });
     await noneLeft();
   });
 

@@ -5,7 +5,7 @@ import { toVariableText } from '../../model/parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import { codedError } from './errors.js';
+import { codedError, readProperty } from './errors.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
 import { VALUE_FILE } from './value-file.js';
 import { decodeToJson, decodeToValues } from '../../shared/payload.js';
@@ -35,9 +35,12 @@ export function requireKept(page: ResultsPage): ResultsPage {
   if (purged === undefined) return page;
   throw codedError(
     'resultPurged',
-    `the result of ${purged.id} was purged before this task needed it: raise the retention of its queue, or put both into one workflow`,
+    `the result of ${purged.id} was purged before this task needed it: raise the retention of its queue, put both into one workflow, or depend on it with results: false`,
   );
 }
+
+export const isResultPurged = (error: unknown): boolean =>
+  readProperty(error, 'code') === 'resultPurged';
 
 /** For all variables from results together. Linux allows 128 KiB for one, and 2 MiB for all. */
 const MAX_VARIABLE_BYTES = 65_536;
@@ -56,7 +59,9 @@ export async function writeResults(
   const seen = new Set<string>();
   let remaining = MAX_VARIABLE_BYTES;
   let omitted: string | undefined;
-  for await (const page of readPages(readResults, decodeToJson)) {
+  const read: ResultReader | undefined =
+    readResults && ((cursor) => readResults(cursor).then(requireKept));
+  for await (const page of readPages(read, decodeToJson)) {
     await promisify(appendFile)(
       descriptor,
       page.map((each) => `${stringifyJson(each)}\n`).join(''),

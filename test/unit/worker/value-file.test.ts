@@ -2,6 +2,7 @@
 import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { decodeValue } from '../../../src/shared/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
@@ -80,4 +81,18 @@ t.test('the values of members that succeeded become variables with a prefix', as
   });
   closeSync(descriptor);
   t.match(output.result().output, /^quorate: QUORATE_RESULT_MY_BUILD_NUL is too large, has a NUL/);
+});
+
+t.test('a program does not start if the result of a dependency was purged', async (t) => {
+  const run = { type: 'exec', argv: ['true'], env: {}, cwd: null } as const;
+  const readResults = async () =>
+    ({ results: [{ id: 'a:1', state: null }], cursor: null }) as never;
+  const { done } = launcher(t, 'group').executor.start(
+    { taskId: 'sum', epoch: 1, attempt: 1, run, ...RUN_OPTIONS },
+    { progress() {}, output: new AttemptOutput(), readResults },
+  );
+  t.match(await done, {
+    state: 'failed',
+    result: { nonRetryable: true, errors: [{ code: 'resultPurged' }] },
+  });
 });

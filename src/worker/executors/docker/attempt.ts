@@ -46,7 +46,8 @@ import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
 import type { PulledImages } from './pulled-images.js';
 import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
-import { toWorkflowVariables, writeResults } from '../results.js';
+import { errorToOutcome } from '../errors.js';
+import { isResultPurged, toWorkflowVariables, writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
 import {
   copyFiles,
@@ -679,6 +680,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {
     const { image } = this.#run;
     if (this.#stopReason !== null) return this.#stoppedOutcome();
+    if (isResultPurged(error)) return errorToOutcome(error);
     if (error instanceof PolicyError)
       return codedFailure(error.code, error.message, {
         nonRetryable: error.code !== 'mountMissing' && error.code !== 'networkMissing',

@@ -53,7 +53,8 @@ import { ScratchDirectories } from './scratch.js';
 import { ScratchWatch } from './scratch-watch.js';
 import { signalName, signalNumber } from '../signals.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
+import { errorToOutcome } from '../errors.js';
+import { isResultPurged, RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
 import { readValueFile, succeedWith } from '../value-file.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
@@ -242,6 +243,7 @@ const prepareResults: typeof writeResults = async (assignment, hooks, descriptor
     fchmodSync(descriptor, 0o444);
     return await writeResults(assignment, hooks, descriptor);
   } catch (error) {
+    if (isResultPurged(error)) throw error;
     throw new Error(`the results of its dependencies cannot be fetched: ${safeString(error)}`);
   } finally {
     closeSync(descriptor);
@@ -314,7 +316,12 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     });
     (prepared?.then(() => launchers.acquire()) ?? launchers.acquire()).then(
       (launcher) => (watchdog === null ? this.#begin(launcher) : this.#guard(launcher, watchdog)),
-      (error: Error) => this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
+      (error: Error) =>
+        this.#end(
+          isResultPurged(error)
+            ? errorToOutcome(error)
+            : failure(`cannot start ${program.argv[0]}: ${error.message}`),
+        ),
     );
   }
 

@@ -63,7 +63,7 @@ const COUNT = integer(1, 1_000_000);
 const RATE = object({
   max: option(COUNT, { description: 'Starts in each period' }),
   per: option(duration({ min: '1ms', max: '31d' }), { description: 'The period' }),
-  burst: option(COUNT, {
+  burst: option(nullable(COUNT), {
     default: null,
     description:
       'Starts that are allowed at once, ahead of the steady rate. Without it, starts are spread evenly, and no period has more than max',

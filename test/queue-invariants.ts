@@ -51,7 +51,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   for (const task of tasks) {
     const { queued } = task as TaskEntry;
     counts[task.status.state as 'pending']++;
-    if (task.own.group !== '') grouped++;
+    if (task.own.group !== '' || queue.settings.ordered) grouped++;
     if (task.status.state !== 'pending') slots += Math.max(1, task.options.resources.slots);
     else if (queued === 'delayed') counts[delayReason(task)]++;
     else if (queued !== 'blocked') {

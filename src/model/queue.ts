@@ -61,6 +61,7 @@ export function getGroupLimits(
   { perGroup, groupLimits }: QueueSettings,
   group: string,
 ): StartLimits {
+  if (group === '') return NO_LIMITS;
   // A group may be called `constructor`.
   if (!Object.hasOwn(groupLimits, group)) return perGroup;
   const { concurrency, rateLimit } = groupLimits[group] as StartLimits;

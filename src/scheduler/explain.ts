@@ -330,9 +330,9 @@ function describeLimit(
   if (limit === 'groupPostponed')
     return `A handler has postponed its group ${task.own.group}${end}.`;
   if (limit === 'halted')
-    return `Its group ${task.own.group} is halted, because task ${ahead} has failed. Run quorate retry ${ahead}, or continue without it: quorate queues resume ${queueOf(task)} --after ${ahead}.`;
+    return `Its ${describeGroup(task)} is halted, because task ${ahead} has failed. Run quorate retry ${ahead}, or continue without it: quorate queues resume ${queueOf(task)} --after ${ahead}.`;
   if (limit === 'ordered')
-    return `Its group ${task.own.group} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
+    return `Its ${describeGroup(task)} runs in order, and ${ahead === null ? 'another task' : `task ${ahead}`} must finish first.`;
   return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;
 }
 
@@ -570,3 +570,6 @@ const INSUFFICIENT: readonly ReasonCode[] = [
   'slotsInsufficient',
   'devicesInsufficient',
 ];
+
+const describeGroup = ({ own }: Task): string =>
+  own.group === '' ? 'group (the tasks without one)' : `group ${own.group}`;

@@ -25,7 +25,6 @@ import type { TaskId } from '../model/ids.js';
 import { placeOf, type TaskSpec } from '../model/model.js';
 import {
   getGroupLimits,
-  NO_LIMITS,
   QUEUE_SETTINGS,
   type QueueSettings,
   schedulingQueueOf,
@@ -224,7 +223,9 @@ export class TaskOrder {
     group.allowed--;
     // If groups compete for the queue's limit, another start in this group would use up the turn
     // that the reserved task needs.
-    const hasRivals = entry !== undefined && entry.groups.size > (spec.own.group === '' ? 0 : 1);
+    const hasRivals =
+      entry !== undefined &&
+      entry.groups.size > (spec.own.group === '' && !entry.settings.ordered ? 0 : 1);
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
     rankGroup(queue, group);
     this.#rankQueue(queue);
@@ -367,16 +368,14 @@ export class TaskOrder {
     const own = getGroupLimits(queue.settings, name);
     const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
-    const member = name === '' ? queue.entry?.ungrouped : entry;
+    const member = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
     const limits = queue.settings.ordered ? { ...own, concurrency: 1 } : own;
     const isHeld = (entry?.heldUntil ?? 0) > this.#nowMs;
     group = {
       priority: 0,
       turn: (queue.turns.get(name) ?? member)?.turn ?? 0,
       queuedSeq: 0,
-      allowed: isHeld
-        ? 0
-        : countAllowed(name === '' ? NO_LIMITS : limits, entry, change, this.#nowMs),
+      allowed: isHeld ? 0 : countAllowed(limits, entry, change, this.#nowMs),
       heapIndex: -1,
       streams: new Heap(streamFirst),
       succeeded: change.succeeded,

@@ -104,7 +104,7 @@ export function foreseeTurns(
     for (const { group, sign } of changes) {
       let copy = copies.get(group);
       if (copy === undefined) {
-        const applied = group === '' ? queue?.ungrouped : queue?.groups.get(group);
+        const applied = queue?.groups.get(group) ?? (group === '' ? queue?.ungrouped : undefined);
         const { turn = 0, due = 0, isBusy = false } = applied ?? {};
         copy = { turn, due, isBusy };
         copies.set(group, copy);

@@ -11,7 +11,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): void {
   const queue = task.schedulingClass.queueEntry;
   const { group } = task.own;
-  if (!queue.settings.haltOnFailure || group === '' || task.options.allowFailure) return;
+  if (!queue.settings.haltOnFailure || task.options.allowFailure) return;
   const needs: TaskId[] = [];
   for (let each: Task | undefined = task; each?.own.links != null; ) {
     const parent: TaskId | undefined = each.own.links.parent;

@@ -1,18 +1,19 @@
 import { fromTemplate } from '../../model/workflow.js';
 import type { Command, Outcome } from '../../model/command.js';
-import type { Task } from '../../model/model.js';
+import { groupSeqOf, type Task } from '../../model/model.js';
 import { isHeld } from '../state/graph.js';
 import { MAX_GROUP_LIMITS } from '../../model/options/queue.js';
 import {
   getGroupLimits,
   NO_LIMITS,
   QUEUE_SETTINGS,
-  queueOf,
+  schedulingQueueOf,
   type QueueSettings,
 } from '../../model/queue.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
-import { setGroupBucket, touchGroup } from '../state/queues/groups.js';
+import { dequeue, enqueue } from '../state/queue.js';
+import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../state/queues/groups.js';
 import {
   checkQueueCount,
   getOrCreateQueue,
@@ -72,7 +73,7 @@ export function storeQueue(state: ClusterState, command: Upsert): void {
 }
 
 /**
- * The grouped tasks of a queue that wait for others, or are yet to be created. What they wait for
+ * The tasks of a queue that wait for others, or are yet to be created. What they wait for
  * may be behind them in their group, so that under `ordered` neither would ever run.
  */
 function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
@@ -80,12 +81,12 @@ function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): nu
   for (const node of graph.nodes.values()) {
     const ownerId = node.workflow && tasks.get(node.id)?.own.links?.owner;
     const owner = ownerId && tasks.get(ownerId);
-    if (owner && owner.own.group !== '' && queueOf(owner) === queue) count++;
+    if (owner && schedulingQueueOf(owner) === queue) count++;
     const unexpanded = node.workflow?.record.unexpanded ?? 0;
     if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
     const template = node.workflow?.spec?.template;
     const task = template === undefined ? (tasks.get(node.id) as Task) : fromTemplate(template);
-    if (task.own.group !== '' && queueOf(task) === queue) count += unexpanded || 1;
+    if (schedulingQueueOf(task) === queue) count += unexpanded || 1;
   }
   return count;
 }
@@ -111,11 +112,8 @@ function patch<Table extends object>(defaults: Table, current: Table, changes: o
   return Object.fromEntries(result) as Table;
 }
 
-function setSettings(
-  { queues, nowMs }: ClusterState,
-  queue: QueueEntry,
-  next: QueueSettings,
-): void {
+function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings): void {
+  const { queues, nowMs } = state;
   const before = queue.settings;
   const { rateLimit, perGroup, groupLimits, ordered } = before;
   queue.settings = next;
@@ -125,6 +123,7 @@ function setSettings(
   if (!next.ordered)
     for (const heap of queue.halts.values())
       while (heap.first !== undefined) removeHalt(queues, heap.first.halt.taskId);
+  if (ordered !== next.ordered) regroup(state, queue);
   const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);
   const named = Object.keys({ ...groupLimits, ...next.groupLimits });
   for (const name of affectsAll ? queue.groups.keys() : named) {
@@ -134,5 +133,26 @@ function setSettings(
     const to = getGroupLimits(next, name).rateLimit;
     setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs));
     touchGroup(queues, group);
+  }
+}
+
+/** Moves the tasks without a group into the group that an ordered queue has for them, or out of it. */
+function regroup({ queues, tasks, nowMs }: ClusterState, queue: QueueEntry): void {
+  if (queue.classes.size === 0) return;
+  const moved = [...tasks.values()]
+    .filter(({ own, schedulingClass }) => own.group === '' && schedulingClass.queueEntry === queue)
+    .sort((a, b) => groupSeqOf(a) - groupSeqOf(b));
+  for (const task of moved) {
+    const isDue =
+      task.queued === 'listed' || task.queued === 'requeued' || task.queued === 'grouped';
+    const active = task.status.state === 'pending' ? 0 : 1;
+    if (isDue) dequeue(queues, task);
+    if (task.lane === null) joinGroup(queues, task).active += active;
+    else {
+      task.lane.group.active -= active;
+      leaveGroup(queues, task, task.lane);
+      task.lane = null;
+    }
+    if (isDue) enqueue(queues, task, nowMs);
   }
 }

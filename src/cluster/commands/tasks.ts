@@ -124,7 +124,7 @@ export function applyDelay(
   { delay, queue, group }: Postponement,
 ): number {
   if (queue) holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
-  else if (group && lane !== null)
+  else if (group && lane !== null && lane.group.name !== '')
     holdGroup(queues, lane.group, Math.max(lane.group.heldUntil, nowMs + delay));
   else return delay;
   return 0;

@@ -1,3 +1,4 @@
+import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import { hasHistory } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Revision, TaskId } from '../../model/ids.js';
@@ -90,7 +91,12 @@ export function replaceRival(
     replace(context, replaced, spec.id);
   }
   const { postponedSeq } = task.status;
-  if (isCoalesced && !isWorkflow && spec.own.group === '')
+  if (
+    isCoalesced &&
+    !isWorkflow &&
+    spec.own.group === '' &&
+    !isInOrderedGroup(context.state.queues, spec)
+  )
     return { status: { backoffUntil, inheritsSeq: true, postponedSeq }, queuedSeq: task.queuedSeq };
   return backoffUntil === 0 ? null : { status: { backoffUntil } };
 }

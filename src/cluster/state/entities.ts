@@ -120,7 +120,10 @@ export const NODE_OWNERS = collection<NodeOwner>({
   load: ({ access }, owner) => access.nodeOwners.set(owner.nodeId, owner),
 });
 
-/** Everything that is stored, in restore order. A new kind of entity needs only a row here. */
+/**
+ * Everything that is stored, in restore order. A new kind of entity needs only a row here.
+ * Queues come before tasks, because `ordered` decides which tasks join a group.
+ */
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton<codec.AccessRecord>({
     key: codec.ACCESS_KEY,

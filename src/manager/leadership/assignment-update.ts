@@ -224,8 +224,7 @@ function getPreflightOptions(
 function withRateLimits(assignment: Assignment, spec: TaskSpec, queues: Queues): Assignment {
   const name = queueOf(spec);
   const settings = getQueueSettings(queues, name);
-  const groupLimit =
-    spec.own.group === '' ? null : getGroupLimits(settings, spec.own.group).rateLimit;
+  const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
   const rateLimits = [
     settings.rateLimit && { key: name, ...toTokenBucket(settings.rateLimit) },

@@ -46,7 +46,7 @@ export class QueueChecker {
     if (action === 'resetQueue') this.#configure(id, {});
     const spec = this.#specs.get(id);
     if (kind !== 'task' || spec === undefined || before === after || after === 'running') return;
-    for (const group of spec.own.group === '' ? [null] : [null, spec.own.group]) {
+    for (const group of [null, spec.own.group]) {
       const account = this.#getAccount(queueOf(spec), group);
       account.active.delete(id);
       if (after === 'assigned') this.#start(spec, group, account);
@@ -101,7 +101,7 @@ export class QueueChecker {
 
 function getLimits(settings: QueuePatch | undefined, group: string | null) {
   const own = group === null ? settings : settings?.groupLimits?.[group];
-  const usual = group === null ? null : settings?.perGroup;
+  const usual = group === null || group === '' ? null : settings?.perGroup;
   return {
     concurrency: own?.concurrency ?? usual?.concurrency,
     rateLimit: own?.rateLimit ?? usual?.rateLimit,

@@ -285,8 +285,9 @@ t.test('a queue does not become ordered while a task waits for one behind it', a
   c.apply({ type: 'submit', task: withLinks(dependent, links, null) });
   // The retry puts `a` behind `b`.
   c.apply(cancel('a'), retry('a'));
-  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 1 }]);
+  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 2 }]);
   t.equal(c.state.queues.byName.get(handler.name)?.settings.ordered, false);
+  c.apply(cancel('ungrouped'));
   t.match(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
 });
 

@@ -470,3 +470,15 @@ t.test(
     }
   },
 );
+
+t.test('a change of the order applies to running and waiting tasks without a group', async (t) => {
+  const c = new Queues(9, ...many('a', 2, {}));
+  c.start();
+  c.apply(...many('b', 5, {}), upsert({ ordered: true, perGroup: rate(1, HOUR) }));
+  c.report('a0', 'succeeded');
+  t.same(c.startAll(), []);
+  c.report('a1', 'succeeded');
+  t.same([c.run(2), c.startAll()], [['b0', 'b1'], ['b2']]);
+  c.apply(upsert({}));
+  t.same([c.startAll(), c.view().groups], [['b3', 'b4'], 0]);
+});

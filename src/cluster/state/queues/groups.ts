@@ -143,12 +143,12 @@ export function findHalt({ queue, name }: GroupEntry, task: TaskEntry | null): H
   return halt !== undefined && task !== null && halt.groupSeq < groupSeqOf(task) ? halt : null;
 }
 
-/** Adds an unfinished task to its group. */
-export function joinGroup(queues: Queues, task: TaskEntry): void {
+/** Adds an unfinished task to its group, and returns that. */
+export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
   const { schedulingClass } = task;
   const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.own.group);
   // The text stays the same, but all tasks of the group now share one copy of it.
-  (task.own as { group: string }).group = group.name;
+  if (group.name !== '') (task.own as { group: string }).group = group.name;
   // Even a task that was not retried may not be last: a restart loads a large one after up to 15 later ones.
   const { groupSeq } = task.status;
   const previous =
@@ -174,6 +174,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): void {
   }
   lane.tasks++;
   task.lane = lane;
+  return group;
 }
 
 export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {

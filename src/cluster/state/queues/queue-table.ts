@@ -4,7 +4,7 @@ import {
   getGroupLimits,
   MAX_QUEUES,
   QUEUE_SETTINGS,
-  queueOf,
+  schedulingQueueOf,
   type QueueRecord,
   type QueueSettings,
 } from '../../../model/queue.js';
@@ -30,10 +30,11 @@ import { isJob, type TaskKind } from '../../../model/kind.js';
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;
 
+/** Every job of an ordered queue is. Those without a group form the one with the empty name. */
 export const isInOrderedGroup = (
   queues: Queues,
-  task: Parameters<typeof queueOf>[0] & { readonly own: { readonly group: string } },
-): boolean => task.own.group !== '' && getQueueSettings(queues, queueOf(task)).ordered;
+  task: Parameters<typeof schedulingQueueOf>[0],
+): boolean => getQueueSettings(queues, schedulingQueueOf(task)).ordered;
 
 /** The entry for a name from `schedulingQueueOf`. */
 export const findQueue = ({ byName, internal }: Queues, name: string): QueueEntry | undefined =>
@@ -117,7 +118,8 @@ export function holdQueue(queues: Queues, queue: QueueEntry, until: ClusterTime)
 /** Adds a new or restored task to the counts of its queue, and to its group. */
 export function joinQueue(queues: Queues, task: TaskEntry): void {
   countState(task, task.status.state, 1);
-  if (task.own.group !== '') joinGroup(queues, task);
+  if (task.own.group !== '' || task.schedulingClass.queueEntry.settings.ordered)
+    joinGroup(queues, task);
 }
 
 /** Updates all counts after the state of a task has changed. A finished task leaves its group. */

@@ -125,7 +125,7 @@ const REJECTIONS: {
   }),
   orderConflict: ({ code, queue, waiting }) => ({
     code,
-    message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks with a group wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
+    message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
   }),
   stateFull({ code, of, usedBytes, neededBytes, limitBytes }, { command }) {
     const users = {

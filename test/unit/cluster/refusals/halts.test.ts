@@ -131,3 +131,11 @@ t.test('a task does not return to a place at which it would wait for a later one
   c.refuses(retry('b'), { code: 'retryRejected', reason: /^at its place in group g/ });
   t.equal(c.accepts(resumeAfter('b'), retry('b')).drain(), 'x a b');
 });
+
+t.test('tasks without a group are ordered and halted as one group', async (t) => {
+  const c = new Halting(...[...'abc'].map((id, priority) => submit(id, { priority })));
+  t.equal(c.drain('b'), 'a b');
+  c.refuses(assign('c'), { code: 'assigned', epochs: [0] });
+  t.equal(c.accepts(submit('x', G)).drain(), 'x');
+  t.equal(c.accepts(retry('b')).drain(), 'b c');
+});

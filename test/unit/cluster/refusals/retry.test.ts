@@ -168,7 +168,7 @@ t.test('a retried task does not go behind its dependent in an ordered group', as
   c.refuses(retry('a'), rejected(/runs in order.* depend on a/));
   c.accepts(
     submit('behind', { group: 'g' }),
-    add(job('c', {}, 'behind')),
+    add(job('c', { queue: 'unordered' }, 'behind')),
     after('d', 'c'),
     cancel('c'),
   );

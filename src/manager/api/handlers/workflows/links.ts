@@ -117,9 +117,9 @@ function isUnfitVariable(input: unknown): boolean {
 
 /** The work units of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
 export function countOrderedWork(replica: Replica, request: TaskRequest, bytes: number): number {
-  const { array, run, queue = '', group = '' } = request;
+  const { array, run, queue = '' } = request;
   return array !== undefined &&
-    isInOrderedGroup(replica.state.queues, { run, options: { queue }, own: { group } })
+    isInOrderedGroup(replica.state.queues, { run, options: { queue, kind: 'job' } })
     ? countElements(array) *
         Math.ceil(bytes / ((array.inputs ?? array.payloads)?.length || 1) / BYTES_PER_WORK_UNIT)
     : 0;

@@ -1,6 +1,6 @@
-import { statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { POSITION } from '../../../storage/directory.js';
+import { POSITION, RETIRED } from '../../../storage/directory.js';
 import { ConfigError } from '../shared/config.js';
 
 /**
@@ -8,8 +8,22 @@ import { ConfigError } from '../shared/config.js';
  * could not open the new files. A directory without data may be a new mount, so it passes.
  */
 export function requireOwner(directory: string): void {
+  if (process.geteuid?.() === 0) requireRoot(directory, findOwner(join(directory, POSITION)));
+}
+
+/**
+ * Throws a ConfigError if root is about to prepare another user's directory for a manager that is
+ * started later. It passes if a manager of root has been there before.
+ */
+export function requireOwnerOfEmpty(directory: string): void {
   if (process.geteuid?.() !== 0) return;
-  const uid = findOwner(join(directory, POSITION));
+  const wasRoots = readdirSync(directory).some(
+    (name) => name.startsWith(RETIRED) && findOwner(join(directory, name)) === 0,
+  );
+  if (!wasRoots) requireRoot(directory, findOwner(directory));
+}
+
+function requireRoot(directory: string, uid: number | null): void {
   if (uid === null || uid === 0) return;
   throw new ConfigError(
     `${directory} belongs to user ${uid}, whose manager could not open the files that root writes: run this with sudo -u '#${uid}'. If the manager runs as root, chown -R root the directory first`,

@@ -18,7 +18,7 @@ import { type Random, randomString, systemRandom } from '../../shared/random.js'
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
-import { requireOwner } from './owner.js';
+import { requireOwner, requireOwnerOfEmpty } from './owner.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 
 /** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
@@ -53,6 +53,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   await createDirectory(directory).catch((error: unknown) => {
     throw openFailed(directory, error);
   });
+  requireOwnerOfEmpty(directory);
   ignoreInGit(directory);
   return directory;
 }

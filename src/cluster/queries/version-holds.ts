@@ -21,6 +21,15 @@ export function findBeforeRollout({ tasks }: ClusterState, service: Service): Ta
 export const hasFailedWhileHeld = (service: Service): boolean =>
   service.rollout.state === 'failed' && getVersion(service).hold !== undefined;
 
+/** Why the rollout must fail because a salvage has ended or lost its `beforeRollout`, or null. */
+export function findLostBeforeRollout(state: ClusterState, service: Service): string | null {
+  const taskId = getVersion(service).hold?.taskId;
+  if (!taskId || service.rollout.state !== 'progressing') return null;
+  return findBeforeRollout(state, service) === null
+    ? `no result of its beforeRollout task ${taskId}, whose record was lost: check what it has done, then apply the service again to retry it`
+    : null;
+}
+
 type DependencyProblem = 'does not exist' | 'is being rolled out' | 'has no healthy instance';
 
 function checkDependency(state: ClusterState, id: string): DependencyProblem | null {

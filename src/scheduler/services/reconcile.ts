@@ -10,6 +10,7 @@ import {
   findBeforeRollout,
   findFailedDependency,
   findHoldAction,
+  findLostBeforeRollout,
   findPreflightChange,
   isInCycle,
 } from '../../cluster/queries/version-holds.js';
@@ -75,7 +76,8 @@ export const NO_CHANGE: ServiceChange = {
 
 /** Keeps the previous version running while the desired one is held. */
 function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceChange | null {
-  const failure = findFailedDependency(context.state, service);
+  const failure =
+    findFailedDependency(context.state, service) ?? findLostBeforeRollout(context.state, service);
   if (failure !== null) return { ...NO_CHANGE, failure };
   if (!isDue && isHoldOverdue(context, service))
     return { ...NO_CHANGE, failure: describeOverdue(context, service) };

@@ -1,6 +1,10 @@
 /** A new version waits for `dependsOn`, and then for `beforeRollout`. */
 import t from '../../exact-tap.js';
 import { waitForRollout } from '../../../src/client/services.js';
+import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
+import { Records } from '../../../src/cluster/salvage/records.js';
+import { logIndex } from '../../../raft/ids.js';
+import { batch } from '../storage/helpers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
@@ -121,6 +125,38 @@ t.test('a failed or cancelled task touches no instance, and applying retries it'
   await c.crash(await untilMigrating(c), 0);
   t.strictSame(versionsOf(await c.settle('api')), [4, 4]);
   c.sim.checkAll();
+});
+
+t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
+  const id = await untilMigrating(c);
+  await c.elapse(3000);
+  const { sim } = c;
+  const all = { gte: '', lt: '~', limit: 1e9, reverse: false };
+  for (const manager of sim.managers) {
+    const { storagePort, state } = manager.replica;
+    await sim.wait(manager.replica.flush());
+    const records = new Records();
+    for await (const [key, value] of storagePort.scanState(all)) records.set(key, value);
+    const keys = records.keys(all);
+    for (const key of keys) if (key.startsWith('t/')) records.set(key, null);
+    t.match(reconcile(records, state.revision).losses, [{ id }]);
+    const changes = [...new Set([...keys, ...records.keys(all)])].map((key) => ({
+      key,
+      value: records.get(key) ?? null,
+    }));
+    const { term, configuration } = manager.replica.status();
+    const applied = { index: logIndex(state.revision), term, configuration };
+    await sim.wait(storagePort.write(batch({ state: changes, applied })));
+  }
+  for (const manager of sim.managers) sim.crash(manager);
+  for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+  await sim.elapse(4000);
+  t.match((await c.get('api')).rollout, {
+    state: 'failed',
+    failure: { reason: /record was lost/ },
+  });
 });
 
 t.test('a first version stays held after a failure, even if the task is deleted', async (t) => {

@@ -7,7 +7,7 @@ import { addDevices } from '../src/cluster/state/fit.js';
 import type { SchedulingClass } from '../src/cluster/state/entries.js';
 import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
-import { getWaitingRun } from '../src/model/schedule.js';
+import { isDeferred, getWaitingRun } from '../src/model/schedule.js';
 import { isBeforeRollout } from '../src/model/kind.js';
 import { invariant } from '../src/model/invariant.js';
 import { checkNamedQueues } from './queue-invariants.js';
@@ -150,7 +150,8 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
     );
     invariant(
       waking.delete(id) ===
-        (dueAt !== null || waitingRuns.length === 0 || getWaitingRun(schedule) !== undefined),
+        ((dueAt === null ? waitingRuns.length === 0 : !isDeferred(schedule)) ||
+          getWaitingRun(schedule) !== undefined),
       'the leader finds each schedule that has something left to do',
       id,
     );

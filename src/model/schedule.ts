@@ -28,7 +28,7 @@ export type SkipReason = (typeof SKIP_REASONS)[number];
 export const RUN_OUTCOMES = ['succeeded', 'failed', 'cancelled', ...SKIP_REASONS] as const;
 export type RunOutcome = (typeof RUN_OUTCOMES)[number];
 
-/** The most missed runs that a schedule catches up on, and the most that get an event each. */
+/** The most missed runs that one command catches up on, and the most that get an event each. */
 export const MAX_CATCH_UP_RUNS = 100;
 /** Random characters in the task id of a manual run. */
 export const RUN_ID_LENGTH = 12;
@@ -39,7 +39,7 @@ export interface ScheduleSpec {
   readonly id: ScheduleId;
   readonly trigger: Trigger;
   readonly overlap: Overlap;
-  /** Which missed runs are made up. latest: the newest. all: the oldest 100. */
+  /** Which missed runs are made up. latest: only the newest. */
   readonly catchUp: 'latest' | 'all';
   /** A run must start within this many milliseconds of its due time. Default 0: no limit. */
   readonly startWithin?: number;
@@ -75,15 +75,24 @@ export const NEW_SCHEDULE = {
 };
 
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
+  /** Set while more runs were missed than `waitingRuns` holds: the end of the missed period. */
+  readonly missedUntil?: number | null;
   readonly createdAt: ClusterTime;
   /** The revision of its last change, runs included. */
   readonly revision: Revision;
 }
 
-/** Whether a schedule no longer succeeds. A pause is deliberate, unless it cost the only run. */
-export function isFailing({ paused, dueAt, recentOutcomes, runsSinceSuccess }: Schedule): boolean {
+/** Whether a schedule no longer succeeds. A pause is deliberate. */
+export function isFailing({
+  trigger,
+  paused,
+  dueAt,
+  recentOutcomes,
+  runsSinceSuccess,
+}: Schedule): boolean {
   const last = recentOutcomes.at(-1);
   if (dueAt === null) return last !== undefined && last !== 'succeeded';
+  if (trigger.type === 'once' && last === 'rejected') return !paused;
   return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
 }
 
@@ -94,6 +103,18 @@ export const isRunOf = ({ id, createdAt }: Schedule, task: Task): boolean =>
 /** The missed due time whose turn it is, if any. */
 export const getWaitingRun = (schedule: Schedule): number | undefined =>
   schedule.activeTaskId === null && !schedule.paused ? schedule.waitingRuns[0] : undefined;
+
+/** Whether this due time was missed, and has yet to enter `waitingRuns`. */
+export const isBacklog = ({ missedUntil }: Pick<Schedule, 'missedUntil'>, dueAt: number): boolean =>
+  missedUntil != null && dueAt <= missedUntil;
+
+/** Whether the next due time is kept for later: until a resume, or until `waitingRuns` is empty. */
+export function isDeferred(schedule: Schedule): boolean {
+  const { trigger, paused, dueAt, waitingRuns } = schedule;
+  if (dueAt === null) return false;
+  if (trigger.type === 'once') return paused;
+  return isBacklog(schedule, dueAt) && (paused || waitingRuns.length > 0);
+}
 
 /** Adds options that an older build did not write. */
 export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({

@@ -6,6 +6,7 @@ import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import {
   getWaitingRun,
+  isBacklog,
   isRunOf,
   MAX_CATCH_UP_RUNS,
   type SkipReason,
@@ -32,6 +33,8 @@ type Upsert = CommandOf<'upsertSchedule'>;
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
+/** When the only run of a schedule is submitted again after a rejection. */
+const RETRY_MS = 10_000;
 /** Limits the work of one command. Further commands cancel the rest. */
 const MAX_REPLACED_RUNS = 1000;
 
@@ -79,7 +82,12 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   const spec = completeSchedule(schedule);
   const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
-    state.schedules.put({ ...existing, ...spec, revision: index });
+    state.schedules.put({
+      ...existing,
+      ...spec,
+      ...(!catchesUpSerially(spec) && { missedUntil: null }),
+      revision: index,
+    });
     recordEvent(state, spec, existing, existing);
     return { code: 'ok', revision: index };
   }
@@ -95,6 +103,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
     dueAt,
     lastDueAt,
     waitingRuns: [],
+    ...(existing && { missedUntil: null }),
     exhaustedAt: null,
     revision: index,
   });
@@ -144,26 +153,30 @@ export function runSchedule(
   if (existing.revision !== revision || existing.dueAt === null) return changed(id);
   const nowMs = toTriggerTime(existing.trigger, state.clockSegments, state.nowMs);
   if (existing.dueAt > nowMs) return { code: 'stale', reason: `schedule ${id} is not due yet` };
-  const { paused, catchUp, overlap } = existing;
+  const { paused, overlap, missedUntil = null } = existing;
   const spaceError = paused || runs.length === 0 ? null : checkRunSpace(state, existing);
   if (spaceError !== null) return spaceError;
   const wasMissed = runs.length > 1 || nowMs - existing.dueAt > MISSED_AFTER_MS;
-  const isSerial = wasMissed && catchUp === 'all' && overlap !== 'allow';
+  const isSerial =
+    wasMissed && catchesUpSerially(existing) && existing.waitingRuns.length < MAX_CATCH_UP_RUNS;
   const submitted: TaskSpec[] = [];
   const waitingRuns = [...existing.waitingRuns];
   let done = 0;
   for (const run of runs) {
     if (paused) skip(context, id, 'paused');
-    else if (isSerial && waitingRuns.length < MAX_CATCH_UP_RUNS) waitingRuns.push(run.dueAt);
-    else if (waitingRuns.length > 0 && overlap !== 'allow') skip(context, id, 'overlap');
+    else if (missedUntil === null ? isSerial : isBacklog(existing, run.dueAt))
+      waitingRuns.push(run.dueAt);
+    else if (missedUntil !== null || (waitingRuns.length > 0 && overlap !== 'allow'))
+      skip(context, id, 'overlap');
     else if (awaitKeylessRuns(context, existing)) {
       if (overlap === 'skip') skip(context, id, 'overlap');
       else waitingRuns.push(run.dueAt);
     } else if (checkRunSpace(state, existing) !== null) break;
     else {
       const result = submitRun(context, existing, run);
-      if ('code' in result) skip(context, id, getSkipReason(result));
-      else submitted.push(result);
+      if (!('code' in result)) submitted.push(result);
+      else if (mustRetry(existing, result)) return retryLater(context, id);
+      else skip(context, id, getSkipReason(result));
     }
     done++;
   }
@@ -171,7 +184,10 @@ export function runSchedule(
   skip(context, id, paused ? 'paused' : 'missed', missed);
   // Runs that did not fit stay due.
   const dueAt = runs[done]?.dueAt ?? nextDueAt;
+  const isBehind = dueAt !== null && dueAt <= nowMs;
+  const overflows = isSerial && waitingRuns.length >= MAX_CATCH_UP_RUNS;
   state.schedules.update(id, {
+    missedUntil: isBehind ? (missedUntil ?? (overflows ? nowMs : null)) : null,
     dueAt,
     waitingRuns,
     exhaustedAt: dueAt === null ? state.nowMs : null,
@@ -179,6 +195,26 @@ export function runSchedule(
     revision: index,
   });
   return { code: 'scheduleRun', submitted, revision: index };
+}
+
+const catchesUpSerially = ({ catchUp, overlap }: ScheduleSpec): boolean =>
+  catchUp === 'all' && overlap !== 'allow';
+
+/** No later run would make up for the only run of a schedule. */
+const mustRetry = ({ trigger }: Schedule, outcome: Outcome): boolean =>
+  trigger.type === 'once' && getSkipReason(outcome) === 'rejected';
+
+function retryLater({ state, index }: ApplyContext, id: ScheduleId): Outcome {
+  const schedule = state.schedules.get(id) as Schedule;
+  const isKnown = schedule.recentOutcomes.at(-1) === 'rejected';
+  state.schedules.update(id, {
+    dueAt: toWallTime(state.clockSegments, state.nowMs) + RETRY_MS,
+    exhaustedAt: null,
+    waitingRuns: [],
+    recentOutcomes: isKnown ? schedule.recentOutcomes : appendOutcome(schedule, 'rejected'),
+    revision: index,
+  });
+  return { code: 'scheduleRun', submitted: [], revision: index };
 }
 
 /** Submits the oldest of the missed runs that must not overlap. */
@@ -200,6 +236,7 @@ export function catchUpSchedule(
       state.schedules.update(id, { activeTaskId: holder.id });
       return changed(id);
     }
+    if (mustRetry(existing, result)) return retryLater(context, id);
     skip(context, id, getSkipReason(result));
   }
   state.schedules.update(id, { waitingRuns: existing.waitingRuns.slice(1), revision: index });

@@ -4,6 +4,7 @@ import type { ScheduleId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import {
   getWaitingRun,
+  isDeferred,
   isFailing,
   isRunOf,
   type RunOutcome,
@@ -27,6 +28,7 @@ const soonerFirst = (a: Entry, b: Entry): boolean =>
 /** When the leader must next act on a schedule. */
 const getWakeTime = (schedule: Schedule): number => {
   if (getWaitingRun(schedule) !== undefined) return 0;
+  if (isDeferred(schedule)) return Number.POSITIVE_INFINITY;
   const { dueAt, exhaustedAt, waitingRuns } = schedule;
   if (exhaustedAt !== null && waitingRuns.length === 0) return exhaustedAt + FINISHED_RETENTION_MS;
   return dueAt ?? Number.POSITIVE_INFINITY;

@@ -36,19 +36,23 @@ export function getDueOccurrences(
     catchUp,
     dueAt,
     startWithin,
-  }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt' | 'startWithin'>,
+    paused,
+  }: Pick<Schedule, 'trigger' | 'catchUp' | 'dueAt' | 'startWithin'> & { paused?: boolean },
   at: number,
 ): Occurrences {
   if (dueAt === null || dueAt > at) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // The only run of a `once` trigger is never skipped, however late it is.
-  if (trigger.type === 'once') return { runs: [dueAt], missedRuns: 0, nextDueAt: null };
+  if (trigger.type === 'once') return { runs: [trigger.at], missedRuns: 0, nextDueAt: null };
   const oldest: number[] = [];
-  const max = trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
+  const runsAll = catchUp === 'all' && !paused;
+  const max = runsAll || trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
   let nextDueAt: number | null = dueAt;
   while (nextDueAt !== null && nextDueAt <= at && oldest.length < max) {
     oldest.push(nextDueAt);
     nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt);
   }
+  // Further missed runs stay due.
+  if (runsAll) return { runs: oldest, missedRuns: 0, nextDueAt };
   let latest = oldest.at(-1) as number;
   if (nextDueAt !== null && nextDueAt <= at) {
     latest = findLatest(trigger, nextDueAt, at);

@@ -31,7 +31,7 @@ export const SCHEDULE_ROWS = {
   }),
   catchUp: option(oneOf('latest', 'all'), {
     default: 'latest',
-    description: 'Which missed due times are caught up: the latest, or all, up to the oldest 100',
+    description: 'Which missed due times are caught up: the latest, or all',
     placeholder: 'which',
   }),
 };

@@ -6,6 +6,7 @@ import { nextRun } from '../../../src/manager/cron/next-run.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { getDueOccurrences, nextOccurrence } from '../../../src/manager/cron/trigger.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schemas/schedules.js';
+import { setQueue } from '../cluster/refusals/story.js';
 import { VirtualCluster, type VirtualClusterOptions } from './helpers.js';
 
 t.setTimeout(300_000);
@@ -28,7 +29,7 @@ const tasks = async (sim: VirtualCluster): Promise<string[]> =>
     .map(({ id }) => id)
     .sort();
 
-t.test('missed runs: either the newest is run, or all of them up to 100', async (t) => {
+t.test('missed runs: either the newest is run, or all of them, 100 at a time', async (t) => {
   const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
   const hourly = { type: 'every', everyMs: HOUR } as const;
   const at = Date.parse('2027-01-01T12:00:30Z');
@@ -90,11 +91,14 @@ t.test('missed runs: either the newest is run, or all of them up to 100', async 
   const many = occurrences(minutely, 'all', due - 149 * MINUTE);
   t.same(
     [many.runs.length, many.runs[0], many.missedRuns, many.nextDueAt],
-    [100, due - 149 * MINUTE, 50, due + MINUTE],
-    'the oldest run first, and the rest are counted',
+    [100, due - 149 * MINUTE, 0, due - 49 * MINUTE],
+    'the oldest run first, and the rest stay due',
   );
   const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
-  t.same([intervals.runs.length, intervals.missedRuns, intervals.nextDueAt], [100, 901, at + HOUR]);
+  t.same(
+    [intervals.runs.length, intervals.missedRuns, intervals.nextDueAt],
+    [100, 0, at - 900 * HOUR],
+  );
   t.same(
     getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, at),
     { runs: [5], missedRuns: 0, nextDueAt: null },
@@ -243,15 +247,15 @@ t.test("other tools' patterns mean what they mean there", async (t) => {
 t.test('each due time without a task has an event with its reason', async (t) => {
   const sim = await openSingle();
   await put(sim, { cron: '* * * * *', overlap: 'skip' });
-  await put(sim, { id: 'once', at: NEW_YEAR + MINUTE });
-  await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params: { id: 'once' } }));
+  await put(sim, { id: 'rare', cron: '1 * * * *' });
+  await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params: { id: 'rare' } }));
   await sim.elapse(5 * MINUTE + 1000);
-  t.same(await skips(sim), [...Array(4).fill('nightly overlap'), 'once paused']);
+  t.same(await skips(sim), [...Array(4).fill('nightly overlap'), 'rare paused']);
   t.match(await show(sim), { failing: true, skipped: 4 });
-  t.match(await show(sim, 'once'), { failing: true, recentOutcomes: ['paused'] });
+  t.match(await show(sim, 'rare'), { failing: false, recentOutcomes: ['paused'] });
   await outage(sim, 3 * MINUTE);
   t.equal((await skips(sim)).filter((text) => text === 'nightly missed').length, 2);
-  t.equal(sim.leader.replica.state.schedules.failing.size, 2, 'also after a restart');
+  t.equal(sim.leader.replica.state.schedules.failing.size, 1, 'also after a restart');
 });
 
 for (const overlap of ['skip', 'replace'] as const)
@@ -268,6 +272,43 @@ for (const overlap of ['skip', 'replace'] as const)
     }
     t.same(await skips(sim), []);
   });
+
+for (const overlap of ['allow', 'skip'] as const) {
+  t.test(`all of 230 missed runs are caught up, with overlap ${overlap}`, async (t) => {
+    const sim = await openSingle();
+    await put(sim, { cron: '* * * * *', overlap, catchUp: 'all' });
+    await outage(sim, 230 * MINUTE);
+    const ids = Array.from({ length: 230 }, (_, index) =>
+      `nightly:${new Date(NEW_YEAR + (index + 1) * MINUTE).toISOString()}`.replace('.000', ''),
+    );
+    for (const id of overlap === 'skip' ? ids : []) {
+      if (id === ids[120]) await outage(sim, MINUTE);
+      const { state } = sim.leader.replica;
+      await sim.until(() => state.tasks.size === 1, `${id} is submitted`);
+      await cancel(sim, id);
+    }
+    await sim.elapse(MINUTE + 2000);
+    t.same((await tasks(sim)).slice(0, -1), ids);
+    t.match(await show(sim), { submitted: 231, missedRuns: 0, waitingRuns: 0 });
+  });
+
+  t.test(`an only run outlasts a pause and a full queue, with overlap ${overlap}`, async (t) => {
+    const sim = await openSingle();
+    const params = { id: 'nightly' };
+    await sim.wait(sim.leader.replica.propose([setQueue('work', { maxPending: 1 })], 100));
+    await sim.wait(sim.submit(sim.leader, { id: 'other', ...TASK }));
+    await put(sim, { at: NEW_YEAR + MINUTE, overlap, catchUp: 'all' });
+    await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params }));
+    await outage(sim, 48 * HOUR);
+    await sim.wait(sim.call(sim.leader, 'resumeSchedule', { params }));
+    await sim.elapse(MINUTE);
+    t.match(await show(sim), { submitted: 0, failing: true, recentOutcomes: ['rejected'] });
+    await cancel(sim, 'other');
+    await sim.elapse(MINUTE);
+    t.same(await tasks(sim), ['nightly:2027-01-01T00:01:00Z', 'other']);
+    t.same(await skips(sim), []);
+  });
+}
 
 t.test('a run expires, in its queue or before it is caught up', async (t) => {
   const sim = await openSingle();

@@ -1,3 +1,4 @@
+import type { Revision, TaskId } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
 
 /**
@@ -12,6 +13,21 @@ export interface ClockSegment {
   /** How long all managers were off before it. The cluster's time includes that. */
   readonly downtimeMs: number;
   readonly aheadMs: number;
+  /** The corrections that have not reached all tasks yet, oldest first. Only in the last segment. */
+  readonly corrections?: readonly Correction[];
+}
+
+/** A change of the date, after which the future dates of earlier tasks are other cluster times. */
+export interface Correction {
+  readonly at: ClusterTime;
+  readonly revision: Revision;
+  /** What is added to those times. */
+  readonly byMs: number;
+  /** The range of packs that is left, by queuedSeq. */
+  readonly fromSeq: number;
+  readonly toSeq: number;
+  /** The tasks that have got a new `runAt` since, which is right already. */
+  readonly rescheduled: readonly TaskId[];
 }
 
 const FIRST: ClockSegment = { startAt: 0, downtimeMs: 0, aheadMs: 0 };

@@ -1,4 +1,5 @@
 import { releaseStatuses } from '../state/change-task.js';
+import { correctTasks } from './clock.js';
 import { failOverdueTasks } from './deadlines.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import type { Revision } from '../../model/ids.js';
@@ -53,6 +54,7 @@ export function applyBatch(
     outcomes.push(applyCommand(context, command));
   }
   progress.position += 1;
+  correctTasks(context);
   advanceGraph(context);
   deleteDroppedHistories(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;

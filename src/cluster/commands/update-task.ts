@@ -7,6 +7,7 @@ import { dequeue, dueAt } from '../state/queue.js';
 import { specBytes, statusBytes, taskBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';
+import { onRescheduled } from './clock.js';
 import { requeue } from './tasks.js';
 
 /** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
@@ -47,5 +48,6 @@ export function updateTask(
   changeTask(context, task, newStatus);
   state.recorder.recordTask(task);
   requeue(context, task);
+  if (isRescheduled) onRescheduled(context, taskId);
   return { code: 'ok', revision: index };
 }

@@ -1,4 +1,5 @@
 import {
+  type TimeOption,
   FINISHED,
   type FinishedState,
   type LinkState,
@@ -88,7 +89,7 @@ export const findEnded = (context: ApplyContext, id: TaskId): Task | null =>
 export function changeOptions(
   context: ApplyContext,
   task: TaskEntry,
-  changes: Pick<OptionChanges, 'priority' | 'runAt' | 'delay'>,
+  changes: Pick<OptionChanges, 'priority' | 'delay' | TimeOption>,
 ): void {
   const { optionPool, usage } = context.state;
   const { options, own } = withOptions(task, changes);

@@ -66,6 +66,29 @@ export class TaskStore {
     for (const shard of this.#shards) yield* shard.values();
   }
 
+  /**
+   * About `limit` tasks of the first packs that begin in this range of queuedSeq, oldest first.
+   * `nextSeq` continues the range, or is null at its end. PERF: sorts the numbers of the packs.
+   */
+  slice(fromSeq: number, toSeq: number, limit: number) {
+    const starts = Float64Array.from(this.#packs.keys(), Math.abs)
+      .filter((seq) => seq >= fromSeq && seq <= toSeq)
+      .sort();
+    const tasks: TaskEntry[] = [];
+    let nextSeq: number | null = null;
+    for (const [index, seq] of starts.entries()) {
+      if (seq === starts[index - 1]) continue;
+      if (tasks.length >= limit) {
+        nextSeq = seq;
+        break;
+      }
+      for (const pack of new Set([seq, -seq]))
+        for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
+          tasks.push(task);
+    }
+    return { tasks: tasks.sort((a, b) => a.queuedSeq - b.queuedSeq), nextSeq };
+  }
+
   /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
   add(task: TaskEntry): void {
     this.markDirty(task);

@@ -66,6 +66,13 @@ export class WallClocks {
       .sort((a, b) => a - b);
   }
 
+  /** How far apart the clocks are if a majority is known but none agrees, and otherwise null. */
+  findDisagreementMs(managers: readonly ServerId[], nowMs: MonotonicTime): number | null {
+    const times = this.#readSorted(managers, nowMs);
+    if (times.length <= managers.length / 2 || this.date(managers, nowMs) !== null) return null;
+    return Math.max(...times) - Math.min(...times);
+  }
+
   /** The clocks that differ from the date that a majority agrees on. */
   findSkewed(managers: readonly ServerId[], nowMs: MonotonicTime): SkewedClock[] {
     const date = this.date(managers, nowMs);

@@ -546,10 +546,12 @@ export class Ledger {
       fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
     const specText = JSON.stringify(specOf(task));
     if (specText !== account.specText) {
+      const spec = canonicalSpec(
+        withOptions(task, (account.isUpdated ? task.status.original : null) ?? {}),
+      );
+      // A correction of the date moves the times, which TaskOptionsChecker follows.
       if (
-        canonicalSpec(
-          withOptions(task, (account.isUpdated ? task.status.original : null) ?? {}),
-        ) !== account.spec
+        this.#corrected ? withoutDates(spec) !== withoutDates(account.spec) : spec !== account.spec
       )
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;

@@ -11,10 +11,15 @@ export function dateController({ host, time }: ControllerContext): Controller {
     `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} those of the others: set it (NTP).`;
   return {
     intervalMs: 1000,
-    alerts: () =>
-      skewedClocks.map((clock) =>
-        createAlert('clockSkewed', host.nameOf(clock.server), describe(clock)),
-      ),
+    alerts() {
+      const apartMs = host.machines.clocks.findDisagreementMs(host.voters(), host.clock.nowMs());
+      if (apartMs === null)
+        return skewedClocks.map((clock) =>
+          createAlert('clockSkewed', host.nameOf(clock.server), describe(clock)),
+        );
+      const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: set them (NTP).`;
+      return [createAlert('clockSkewed', null, text)];
+    },
     *reconcile({ clockSegments }, now) {
       const voters = host.voters();
       const date = host.machines.clocks.date(voters, now.monotonic);

@@ -7,6 +7,7 @@ export const ALERT_LEVELS = {
   stateDiverged: 'bad',
   stateMismatch: 'bad',
   clockSkewed: 'warn',
+  flagsDiffer: 'warn',
   controllerDisabled: 'warn',
   backupFailing: 'bad',
   diskLow: 'warn',

@@ -4,6 +4,7 @@ import { createDirectory } from '../../../storage/directory.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { WallTime } from '../../model/time.js';
+import { getLargest } from '../shared/cluster-flags.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
 import { type BackupSource, PROGRESS_PERIOD_MS, createBackup } from './create.js';
@@ -33,7 +34,7 @@ export interface BackupSchedule {
 /**
  * Creates backups while this manager leads, so that managers with the same settings make each
  * backup once. The names of the existing files say when the next one is due, also after a restart
- * and under a new leader.
+ * and under a new leader. If the leader has no plan for backups, one follower makes them.
  */
 export function scheduleBackups(
   source: BackupSource & { readonly logger: Logger },
@@ -46,7 +47,8 @@ export function scheduleBackups(
   let timer: Timer | null = null;
 
   const backUpIfDue = async (): Promise<void> => {
-    if (replica.leadership === null) return;
+    const { leadership, leader, monitor } = replica;
+    if (leadership === null && (leader === null || !monitor.backsUpFor(leader.id))) return;
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
     stats.newestAt =
@@ -73,7 +75,7 @@ export function scheduleBackups(
     // Backups from before the clock was set back sort last, and must not displace newer ones.
     const old = (await listBackups(plan.directory, prefix))
       .filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS)
-      .slice(0, -plan.keep);
+      .slice(0, -Math.max(plan.keep, getLargest(replica.monitor.listFlags(), 'backupKeep')));
     // Partial files of crashed managers. Newer ones may still be in progress.
     const abandoned = (await listBackups(plan.directory, prefix, PART_SUFFIX)).filter(
       ({ at }) => at < nowMs - 2 * PROGRESS_PERIOD_MS,

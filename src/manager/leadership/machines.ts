@@ -1,3 +1,4 @@
+import type { ClusterFlags } from '../shared/cluster-flags.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
 import type { MachineStatus } from '../peers/transport.js';
@@ -30,6 +31,11 @@ export class Machines {
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     this.#reports.set(server, { status, at: nowMs });
+  }
+
+  /** The flags of a manager's last report, however old that is. */
+  getFlags(server: ServerId): ClusterFlags | null {
+    return this.#reports.get(server)?.status.flags ?? null;
   }
 
   getReadyIndex(server: ServerId): number {

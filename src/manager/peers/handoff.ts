@@ -1,3 +1,4 @@
+import type { ClusterFlags } from '../shared/cluster-flags.js';
 import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
@@ -56,6 +57,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
   const disk = raw.disk as Partial<DiskSpace> | null;
   const optional = {
+    ...(isFlags(raw.flags) ? { flags: raw.flags } : null),
     ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),
   };
@@ -77,3 +79,6 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
     ...optional,
   };
 }
+
+const isFlags = (value: unknown): value is ClusterFlags =>
+  typeof value === 'object' && value !== null && Object.values(value).every(isCount);

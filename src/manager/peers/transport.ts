@@ -1,3 +1,4 @@
+import type { ClusterFlags } from '../shared/cluster-flags.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
@@ -59,6 +60,7 @@ export interface MachineStatus {
   /** The size of state that its heap holds. Absent if it sets no limit. */
   readonly heapCapacityBytes?: number;
   readonly verification?: DigestReport;
+  readonly flags?: ClusterFlags;
 }
 
 /** Events from other managers. Never called from within `send`. */

@@ -104,6 +104,7 @@ export class LeaderRole {
       sendHandoff: (handoff) => this.#broadcastHandoff(handoff),
       machines: monitor.machines,
       heaps,
+      flags: () => monitor.listFlags(),
       voters,
       hasManager: (name) => members.hasName(name),
       nameOf: (server) => members.getName(server),

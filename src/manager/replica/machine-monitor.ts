@@ -1,3 +1,4 @@
+import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -22,6 +23,8 @@ export interface MachineMonitorOptions {
   /** The free space of the data directory's disk; null if it is not known. */
   readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
+  readonly flags: ClusterFlags;
+  managers(): readonly { readonly id: ServerId; readonly name: string }[];
   readyIndex(): number;
   snapshotTooLarge(): boolean;
   verification(): DigestReport;
@@ -29,7 +32,7 @@ export interface MachineMonitorOptions {
   broadcast(status: MachineStatus): void;
 }
 
-/** Exchanges clock readings and free disk space with the other managers, and compares them. */
+/** Exchanges clock readings, flags and free disk space with the other managers, and compares them. */
 export class MachineMonitor {
   readonly machines = new Machines();
   readonly disk: () => DiskSpace | null;
@@ -59,6 +62,7 @@ export class MachineMonitor {
     const status: MachineStatus = {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
+      flags: this.#options.flags,
       readyIndex: this.#options.readyIndex(),
       snapshotTooLarge: this.#options.snapshotTooLarge(),
       verification: this.#options.verification(),
@@ -75,6 +79,28 @@ export class MachineMonitor {
     this.#firstTickAt ??= nowMs;
     // Wait for the first reports: right after a start, the other managers only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
+  }
+
+  /** The flags of all members. */
+  listFlags(): ManagerFlags[] {
+    const { self, flags, managers } = this.#options;
+    return managers().map(({ id, name }) => ({
+      name,
+      flags: id === self ? flags : this.machines.getFlags(id),
+    }));
+  }
+
+  /** Whether the leader makes no backups, and this is the first running manager that can. */
+  backsUpFor(leader: ServerId): boolean {
+    const { self, clock, managers } = this.#options;
+    if (this.machines.getFlags(leader)?.backupEveryMs !== 0) return false;
+    const first = managers().find(({ id }) => {
+      const status = this.machines.getStatus(id, clock.nowMs());
+      return (
+        status?.flags?.backupEveryMs && status.readyIndex > 0 && !status.verification?.hasDiverged
+      );
+    });
+    return first?.id === self;
   }
 
   /** Reports with the next tick. */

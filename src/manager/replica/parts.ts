@@ -1,3 +1,4 @@
+import { getClusterFlags } from '../shared/cluster-flags.js';
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { type InstallSnapshot, NO_ROUND } from '../../../raft/message.js';
 import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
@@ -137,6 +138,8 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     logger,
     disk: options.disk ?? (() => null),
     heapCapacityBytes: config.heapCapacityBytes,
+    flags: getClusterFlags(config),
+    managers: () => members.managers,
     voters,
     readyIndex: host.readyIndex,
     snapshotTooLarge: () => snapshots.tooLarge,

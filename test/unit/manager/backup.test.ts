@@ -214,6 +214,8 @@ t.test(
     let fails = false;
     const replica = {
       leadership: null as object | null,
+      leader: null,
+      monitor: { listFlags: () => [] },
       config: { clusterId: 'c', name: 'm1' },
       read: async () => {
         if (fails) throw new Error('no majority');

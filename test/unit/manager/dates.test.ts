@@ -3,11 +3,14 @@
  * (docs/decisions/time.md). Uses virtual time.
  */
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { serverId } from '../../../raft/ids.js';
 import { toWallTime, downtimeSince, toClusterTime } from '../../../src/model/dates.js';
 import { taskWithDates } from '../../../src/cluster/queries/dates.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
-import { Cluster } from '../cluster/helpers.js';
+import { taskId } from '../../../src/model/ids.js';
+import { nextDueMs } from '../../../src/scheduler/timers.js';
+import { Cluster, submit } from '../cluster/helpers.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createWriteHistogram } from '../../../src/manager/timed-storage.js';
@@ -249,3 +252,80 @@ t.test('showing the dates of a task changes nothing in the state', async (t) => 
   t.equal(view.attempts[0]?.assignedAt, (before.attempts[0]?.assignedAt as number) + 5000);
   t.same(task.status, before);
 });
+
+t.test('an alert says that no two clocks agree, until they do', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const alertsAfter = async (stepMs: number) => {
+    for (const { id, process } of sim.managers) process.jumpWall(id * stepMs);
+    await sim.elapse(10_000);
+    return (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts;
+  };
+  t.match(await alertsAfter(60_000), [{ code: 'clockSkewed', subject: null, text: /120 s apart/ }]);
+  t.same(await alertsAfter(-60_000), []);
+});
+
+t.test('a shorter retention applies only when all managers have it', async (t) => {
+  const { sim, dates } = await withFinished({ taskRetentionMs: DAY_MS });
+  const shorten = async (manager: VirtualManager): Promise<void> => {
+    sim.crash(manager);
+    const limits = { ...manager.config.limits, taskRetentionMs: 1000 };
+    Object.assign(manager.config, { limits });
+    await sim.wait(sim.boot(manager));
+    await sim.elapse(10_000);
+  };
+  const differences = async () =>
+    (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.filter(
+      ({ code }) => code === 'flagsDiffer',
+    );
+  const first = sim.leader;
+  for (const follower of sim.followers) await shorten(follower);
+  sim.crash(first);
+  await sim.elapse(60_000);
+  t.equal(await sim.codeOf(dates(sim.leader)), 'ok', 'the failover has deleted nothing');
+  t.match(await differences(), [{ subject: '--task-retention', text: /: 1d/ }]);
+  await shorten(first);
+  t.equal(await sim.codeOf(dates(sim.leader)), 'taskNotFound');
+  t.same(await differences(), []);
+});
+
+t.test('tasks keep their dates when the clock is set, and their delays', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1 });
+  const { process, replica } = sim.leader;
+  const runAt = Math.round(process.clock.wallMs()) + DAY_MS;
+  const dated = { id: 'a', runAt, startDeadline: runAt + DAY_MS, deadline: runAt + 2 * DAY_MS };
+  await sim.wait(sim.submit(sim.leader, dated));
+  await sim.wait(sim.submit(sim.leader, { id: 'b', delay: '1h' }));
+  for (const [byMs, delayed] of [
+    [-DAY_MS, ['b', 'a']],
+    [2 * DAY_MS, ['b']],
+  ] as const) {
+    process.jumpWall(byMs);
+    await sim.elapse(10_000);
+    t.match(await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'a' } })), dated);
+    t.same(
+      replica.state.queues.delayed.items.map(({ id }) => id),
+      delayed,
+    );
+    sim.checkAll();
+  }
+});
+
+slow.test(
+  'corrections reach a backlog in slices, and spare dates that are given meanwhile',
+  async (t) => {
+    const c = new Cluster();
+    const runAt = c.at + DAY_MS;
+    const count = (at: number) =>
+      [...c.state.tasks.values()].filter(({ own }) => own.runAt === at).length;
+    c.apply(...Array.from({ length: 5500 }, (_, index) => submit(`t${index}`, { runAt })));
+    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
+    t.ok(count(runAt) > 0, 'one batch does not correct all');
+    c.apply(
+      submit('new', { runAt: runAt - 5000 }),
+      { type: 'updateTask', taskId: taskId('t5499'), runAt: runAt - 5000 },
+      { type: 'setClock', downtimeMs: 0, aheadMs: -3000 },
+    );
+    while (nextDueMs(c.state) === c.state.nowMs) c.apply({ type: 'tick' });
+    t.equal(count(runAt + 3000), 5501);
+  },
+);

@@ -82,6 +82,7 @@ t.test(
         },
         sendHandoff: () => {},
         machines: new Machines(),
+        flags: () => [],
         heaps: () => [],
         voters: () => [],
         hasManager: () => true,

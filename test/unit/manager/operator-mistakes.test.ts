@@ -1,10 +1,10 @@
 /** Operations that would stop a cluster, or leave it without backups, are refused or reported. */
 import { X509Certificate } from 'node:crypto';
-import { chownSync, readdirSync } from 'node:fs';
+import { chownSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
 import { requireLeader } from '../../../src/manager/bootstrap/join-intent.js';
-import { retireDirectory } from '../../../src/manager/bootstrap/prepare.js';
+import { ensureEmptyDirectory, retireDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { openStopped } from '../../../src/manager/bootstrap/stopped.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import { systemClock } from '../../../src/shared/clock.js';
@@ -28,6 +28,20 @@ t.test(
     for (const open of [openStopped, retireDirectory, () => cluster.start(1)])
       await t.rejects(async () => open(directory), { message: /sudo -u '#1234'/ });
     t.same(list(), before);
+
+    chownSync(join(directory, 'position'), 0, 0);
+    chownSync(directory, 1234, 1234);
+    await retireDirectory(directory);
+    t.equal(
+      await ensureEmptyDirectory(directory),
+      directory,
+      "root's manager rejoins on any mount",
+    );
+    const empty = join(directory, 'empty');
+    mkdirSync(empty);
+    chownSync(empty, 1234, 1234);
+    await t.rejects(ensureEmptyDirectory(empty), { code: 'invalidConfig', message: /#1234/ });
+    t.same(readdirSync(empty), []);
   },
 );
 
@@ -83,3 +97,22 @@ slow.test(
     await t.rejects(requireLeader(transport, cluster.addressOf(1), fast), { code: 'quorumAtRisk' });
   },
 );
+
+slow.test('a follower makes the backups of a leader that lacks the flags', async (t) => {
+  const cluster = await InProcessCluster.open(t, 3);
+  const id = [1, 2, 3].find((each) => !cluster.at(each).replica.isLeader) as number;
+  const backupTo = join(cluster.root, 'backups');
+  mkdirSync(backupTo);
+  await cluster.stop(id);
+  await cluster.start(id, { backupEvery: '1s', backupTo });
+  await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
+  await cluster.leads();
+  const leader = [1, 2, 3].find((each) => cluster.at(each).replica.isLeader) as number;
+  const { alerts } = await cluster.ask(leader, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+    alerts.some(({ code }) => code === 'flagsDiffer'),
+  );
+  t.match(
+    alerts.filter(({ code }) => code === 'flagsDiffer'),
+    [{ subject: '--backup-every', text: /: off/ }],
+  );
+});

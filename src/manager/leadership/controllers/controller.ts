@@ -1,3 +1,4 @@
+import type { ManagerFlags } from '../../shared/cluster-flags.js';
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import type { Storage } from '../../../../storage/storage.js';
 import type { Clock } from '../../../shared/clock.js';
@@ -108,6 +109,7 @@ export interface LeadershipHost {
   readonly machines: Machines;
   /** The state size that each manager's heap holds; null if it is not reported yet. */
   heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
+  flags(): readonly ManagerFlags[];
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;
   /** Whether the committed address book has a manager with this name. */

@@ -1,3 +1,6 @@
+import type { Limits } from '../../shared/config.js';
+import { type ClusterFlag, getLargest } from '../../shared/cluster-flags.js';
+import { REPORT_TTL_MS } from '../machines.js';
 import {
   type RecordLookup,
   sumOutcomes,
@@ -32,8 +35,10 @@ const countFinished = ({ counts, finished }: ClusterState): number =>
   [counts, ...finished.internal.values()].reduce((sum, each) => sum + sumOutcomes(each), 0);
 
 /** Purges finished tasks beyond the limits on age, count and heap size, in passes over all packs. */
-export function taskRetentionController({ host }: ControllerContext): Controller {
-  const { maxFinishedTasks, taskRetentionMs, retryWindowMs } = host.config.limits;
+export function taskRetentionController({ host, startedAt }: ControllerContext): Controller {
+  // What any manager would keep is kept, so a change of leader deletes nothing early.
+  const getLimit = (name: ClusterFlag & keyof Limits): number =>
+    Math.max(host.config.limits[name], getLargest(host.flags(), name));
   const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAt: MonotonicTime = 0;
   let from = 1;
@@ -45,6 +50,11 @@ export function taskRetentionController({ host }: ControllerContext): Controller
     *reconcile(state, now) {
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;
+      const isAnyUnknown = host.flags().some(({ flags }) => flags === null);
+      if (isAnyUnknown && from === 1 && now.monotonic - startedAt < REPORT_TTL_MS) return;
+      const maxFinishedTasks = getLimit('maxFinishedTasks');
+      const taskRetentionMs = getLimit('taskRetentionMs');
+      const retryWindowMs = getLimit('retryWindowMs');
       // The excess is computed only at the start of a pass, while the oldest tasks still lie ahead.
       const { byQueue, internal } = state.finished;
       if (countFinished(state) <= maxFinishedTasks) excess = null;

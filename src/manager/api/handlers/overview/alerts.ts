@@ -5,6 +5,7 @@ import { joinsNetwork } from '../../../../model/addresses.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 import type { Overview, Throughput } from '../../../../protocol/schemas/overview.js';
 import type { Replica } from '../../../replica/replica.js';
+import { findDifferences } from '../../../shared/cluster-flags.js';
 import type { HandlersOptions } from '../options.js';
 import { toSummary } from '../services/views.js';
 import { computeImageVolumeAlerts } from './image-volume-alerts.js';
@@ -37,7 +38,7 @@ export function computeAlerts(
     // These concern the machines and limits of the whole cluster, which a team does not operate.
     ...(leadership === null || scope !== undefined
       ? []
-      : [...leadership.alerts(), ...computeBackupAlerts(options)]),
+      : [...leadership.alerts(), ...computeBackupAlerts(options), ...computeFlagAlerts(replica)]),
     ...computeLostNodeAlerts(state, scope),
     ...computeFirewallAlerts(state, scope),
     ...listTrouble(state, scope),
@@ -77,6 +78,11 @@ function* computeQuorumAlerts({ replica, config: { name } }: HandlersOptions): I
       `Manager ${name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${commit} now. ${repair.damage}`,
     );
 }
+
+const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
+  findDifferences(monitor.listFlags()).map(({ flag, text }) =>
+    createAlert('flagsDiffer', flag, text),
+  );
 
 function computeBackupAlerts({ backups, config: { name } }: HandlersOptions): Alert[] {
   const error = backups?.stats.error ?? null;

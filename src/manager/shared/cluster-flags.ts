@@ -1,0 +1,58 @@
+import { formatDurationFlag, type ManagerSettings, toFlag } from './config.js';
+
+/** The flags that decide what the whole cluster keeps or allows. 0 stands for an absent one. */
+export const getClusterFlags = ({ limits, tokens, backups }: ManagerSettings) => ({
+  taskRetentionMs: limits.taskRetentionMs,
+  maxFinishedTasks: limits.maxFinishedTasks,
+  retryWindowMs: limits.retryWindowMs,
+  tokens: Number(tokens === true),
+  backupEveryMs: backups?.everyMs ?? 0,
+  backupKeep: backups?.keep ?? 0,
+});
+
+export type ClusterFlag = keyof ReturnType<typeof getClusterFlags>;
+/** What a manager reports. Another release may know other flags. */
+export type ClusterFlags = Readonly<Partial<Record<ClusterFlag, number>>>;
+
+export interface ManagerFlags {
+  readonly name: string;
+  /** Its last report, even if it is down now. Null if it has sent none since this manager started. */
+  readonly flags: ClusterFlags | null;
+}
+
+/** The largest value that any of the managers has reported, or 0. */
+export const getLargest = (managers: readonly ManagerFlags[], flag: ClusterFlag): number =>
+  Math.max(0, ...managers.map(({ flags }) => flags?.[flag] ?? 0));
+
+const LARGEST = 'the largest applies';
+const CONSEQUENCES: Record<ClusterFlag, string> = {
+  taskRetentionMs: LARGEST,
+  maxFinishedTasks: LARGEST,
+  retryWindowMs: LARGEST,
+  tokens: 'a manager without it asks no caller for a token',
+  backupEveryMs: 'backups depend on which managers run and lead',
+  backupKeep: LARGEST,
+};
+
+/** Describes each flag whose value differs between the managers. */
+export function findDifferences(managers: readonly ManagerFlags[]) {
+  return (Object.keys(CONSEQUENCES) as ClusterFlag[]).flatMap((flag) => {
+    const known = managers.flatMap(({ name, flags }) => {
+      const value = flags?.[flag];
+      // A manager without backups is reported once, for `--backup-every`.
+      return value === undefined || (flag === 'backupKeep' && value === 0) ? [] : { name, value };
+    });
+    if (new Set(known.map(({ value }) => value)).size < 2) return [];
+    const values = known.map(({ name, value }) => `${name}: ${formatValue(flag, value)}`);
+    return {
+      flag: toFlag(flag),
+      text: `The managers differ in ${toFlag(flag)} (${values.join(', ')}): restart them with the same value. Until then, ${CONSEQUENCES[flag]}.`,
+    };
+  });
+}
+
+function formatValue(flag: ClusterFlag, value: number): string {
+  if (flag === 'tokens') return value === 0 ? 'off' : 'on';
+  if (flag === 'backupEveryMs' && value === 0) return 'off';
+  return flag.endsWith('Ms') ? formatDurationFlag(value) : String(value);
+}

@@ -35,6 +35,7 @@ function run(c: Cluster, ids: string[], request: Partial<SpecRequest> = {}): voi
 /** One pass of a new leader. */
 function sweep(c: Cluster, limits: Partial<Limits> = {}): void {
   const host = {
+    flags: () => [],
     storage: { getState: c.restarted.finished },
     config: { limits: { ...DEFAULT_LIMITS, ...limits } },
   };

@@ -138,6 +138,7 @@ t.test(
   async (t) => {
     const c = new Cluster();
     const host = {
+      flags: () => [],
       storage: { getState: c.leader.finished },
       config: { limits: { maxFinishedTasks: 100, taskRetentionMs: 1e9, retryWindowMs: 0 } },
     };

@@ -256,7 +256,7 @@ type AsReceived<Value> = 0 extends 1 & Value
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
-/** JSON would write these as `{}`, so they fail their task. */
+/** JSON writes these as `{}`. The collections among them fail their task. */
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
 /** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */

@@ -281,6 +281,7 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
     huge: () => 'x'.repeat((1 << 20) + 1),
     wide: () => '漢'.repeat(500_000),
     nan: () => Number.NaN,
+    response: () => new Response(),
     map: () => new Map([[1, 2]]),
     set: () => ({ at: new Date(), rows: [{ ids: new Set([1]) }] }),
   });
@@ -299,7 +300,8 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
   t.match(await error('wide'), /1500002 bytes/);
   t.match(await error('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
   t.match(await error('toString'), /handlerNotFound/);
-  t.match(await error('nan'), /value is NaN, which JSON would lose/);
+  t.equal((await start('nan').done).result.payload, 'null', 'NaN becomes null, as in JSON');
+  t.equal((await start('response').done).state, 'succeeded');
   t.match(await error('map'), /value is an instance of Map/);
   t.match((await start('set').done).result, {
     error: /value.rows.0.ids is an instance of Set/,

@@ -51,7 +51,7 @@ import {
 } from './middleware.js';
 import { type CodeOwner, runAs } from './code-owner.js';
 import { describeThrown, errorToOutcome, StoppedError, schemaErrors } from '../errors.js';
-import { checkJsonLoss } from './json-loss.js';
+import { checkJsonLoss, isCollection } from './json-loss.js';
 import { collectResults, requireKept, streamResults } from '../results.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import {
@@ -536,7 +536,7 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   let encoded: ReturnType<typeof encodeValue>;
   try {
     encoded = encodeValue(value);
-    checkJsonLoss(value);
+    checkJsonLoss(value, isCollection);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }

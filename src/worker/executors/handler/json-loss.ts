@@ -1,9 +1,18 @@
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 
-/** Throws a TypeError if JSON would drop a part of what a handler or step has returned. */
-export function checkJsonLoss(value: unknown): void {
-  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH);
+type Filter = (part: unknown) => boolean;
+
+/**
+ * The parts that count in a handler's result. Others, such as the `Response` of `() => fetch(url)`,
+ * are often returned by accident, and must not fail work that has been done.
+ */
+export const isCollection: Filter = (part) =>
+  types.isMap(part) || types.isSet(part) || types.isAnyArrayBuffer(part);
+
+/** Throws a TypeError if JSON would drop a part of `value` that `counts`. */
+export function checkJsonLoss(value: unknown, counts: Filter = () => true): void {
+  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH, counts);
   if (loss !== null)
     throw new TypeError(
       `value${loss.slice(-200)}, which JSON would lose: convert it to a string, number, array or plain object`,
@@ -11,15 +20,16 @@ export function checkJsonLoss(value: unknown): void {
 }
 
 /** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
-function findLoss(value: unknown, levels: number): string | null {
-  if (typeof value === 'number') return Number.isFinite(value) ? null : ` is ${value}`;
+function findLoss(value: unknown, levels: number, counts: Filter): string | null {
+  if (typeof value === 'number')
+    return Number.isFinite(value) || !counts(value) ? null : ` is ${value}`;
   if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
   if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
   const isArray = Array.isArray(value);
   if (!isArray && Object.prototype.toString.call(value) !== '[object Object]')
-    return ` is an instance of ${value.constructor?.name}`;
+    return counts(value) ? ` is an instance of ${value.constructor?.name}` : null;
   for (const key of isArray ? value.keys() : Object.keys(value)) {
-    const loss = findLoss((value as Record<string, unknown>)[key], levels - 1);
+    const loss = findLoss((value as Record<string, unknown>)[key], levels - 1, counts);
     if (loss !== null) return `.${key}${loss}`;
   }
   return null;

@@ -184,7 +184,7 @@ slow.test(
     const roots = times(500, (i) => `r${i}`);
     const followers = times(501, (i) => `f${i}`);
     c.accepts(
-      setQueue('work', { ordered: true }),
+      setQueue('another', { ordered: true }),
       ...roots.map((id) => submit(id)),
       ...followers.map((id) => add(job(id, {}, ...roots))),
       add(job('a', {}, ...followers)),

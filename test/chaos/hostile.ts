@@ -85,12 +85,13 @@ export async function runHostile(
       what: string,
       share: number,
       act: (dice: RandomSource) => Promise<void>,
+      roundSeed = seed,
     ): Promise<void> => {
       const each = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
           const dice = createRandomSource(
-            seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)),
+            seededRandom(roundSeed * 1000 + visitor + (act === knock ? 500 : 0)),
           );
           for (let at = 0; at < each; at += 1) await act(dice);
         }),
@@ -119,6 +120,9 @@ export async function runHostile(
     await round('requests', 1, request);
     await round('frames', 1, knock);
     const grownMiB = (await heapMiB(address, pid)) - before;
+    // Conflicts are rare, and on a busy machine their visitors may leave before the commit.
+    for (let more = 1; more <= 3 && responses['409'] === undefined; more += 1)
+      await round('requests, to meet a conflict', 1, request, seed + more);
     const untilMs = performance.now() + LEAVING_MS;
     let left = await gauge(address, 'quorate_http_connections');
     while (left > MAX_CONNECTIONS_LEFT && performance.now() < untilMs) {

@@ -242,6 +242,15 @@ async function endSchedules(world: World): Promise<void> {
   const late = schedules.late(nowMs - LATE_MS);
   if (late.length > 0)
     fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
+  // Missed runs start one after another, so those of a long outage take longer than a simulation.
+  const listStalled = schedules.watchBacklogs();
+  await until(
+    world,
+    'liveness',
+    CONVERGENCE_LIMIT_MS,
+    () => listStalled().length === 0,
+    () => `schedules do not catch up in a healed cluster: ${listStalled().join(', ')}`,
+  );
   for (const { id } of [...state.schedules.values()])
     await operate(world, (client) => client.schedules.delete(id), ['scheduleNotFound']);
 }

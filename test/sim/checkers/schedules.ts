@@ -11,6 +11,10 @@ interface Account {
   /** The next expected due time. */
   nextDueAt: number;
   paused: boolean;
+  /** Whether more runs were missed than its last command could take. */
+  hasBacklog?: boolean;
+  /** The last block in which it fired, or started a missed run. */
+  progressIndex?: number;
 }
 
 const CHECK = 'a due time fires once';
@@ -28,10 +32,20 @@ export class ScheduleChecker {
       this.#command(command, outcomes[at] as Outcome, atMs, index);
   }
 
-  /** Describes the schedules that are overdue at `at`. */
+  /** Returns a function that lists the schedules whose backlog has not advanced since this call. */
+  watchBacklogs(): () => string[] {
+    const before = [...this.#accounts].map(([id, { progressIndex }]) => ({ id, progressIndex }));
+    return () =>
+      before.flatMap(({ id, progressIndex }) => {
+        const now = this.#accounts.get(id);
+        return now?.hasBacklog && !now.paused && now.progressIndex === progressIndex ? [id] : [];
+      });
+  }
+
+  /** Describes the schedules without a backlog that are overdue at `at`. */
   late(atMs: number): string[] {
-    return [...this.#accounts].flatMap(([id, { paused, nextDueAt }]) =>
-      !paused && nextDueAt < atMs
+    return [...this.#accounts].flatMap(([id, { paused, nextDueAt, hasBacklog }]) =>
+      !paused && !hasBacklog && nextDueAt < atMs
         ? [`${id}, due at ${nextDueAt}, overdue by ${atMs - nextDueAt} ms`]
         : [],
     );
@@ -65,6 +79,9 @@ export class ScheduleChecker {
         return;
       case 'resumeSchedule':
         (this.#accounts.get(command.id) as Account).paused = false;
+        return;
+      case 'catchUpSchedule':
+        (this.#accounts.get(command.id) as Account).progressIndex = index;
         return;
       case 'runSchedule': {
         const account = this.#accounts.get(command.id);
@@ -109,5 +126,7 @@ export class ScheduleChecker {
     this.stats.missedRuns += missedRuns;
     if (all.length > 1) this.stats.madeUpFor++;
     account.nextDueAt = nextDueAt as number;
+    account.hasBacklog = due.length > 1 && account.nextDueAt <= atMs;
+    account.progressIndex = index;
   }
 }

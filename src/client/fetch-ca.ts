@@ -1,4 +1,3 @@
-import { createHash, X509Certificate } from 'node:crypto';
 import type { RequestResult } from '../protocol/transport.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
@@ -7,9 +6,13 @@ import { HttpTransport } from './transport.js';
 const TIMEOUT_MS = 5000;
 const MAX_BYTES = 256 << 10;
 
+// A client without TLS starts sooner without this module.
+const loadCrypto = () => process.getBuiltinModule('node:crypto');
+const parseCertificate = (text: string) => new (loadCrypto().X509Certificate)(text);
+
 /** The first 128 bits of the certificate's SHA-256 in hexadecimal digits, as in a token. */
 export const computeFingerprint = (certificate: string): string =>
-  new X509Certificate(certificate).fingerprint256.replaceAll(':', '').toLowerCase().slice(0, 32);
+  parseCertificate(certificate).fingerprint256.replaceAll(':', '').toLowerCase().slice(0, 32);
 
 /**
  * Gets the certificate with this fingerprint from a manager that is not trusted yet. It ignores the
@@ -34,7 +37,7 @@ export async function fetchCa(
     (each) => isCertificate(each) && computeFingerprint(each) === fingerprint,
   );
   // Only the certificate that was checked: the text could hold more.
-  if (found !== undefined) return new X509Certificate(found).toString();
+  if (found !== undefined) return parseCertificate(found).toString();
   throw new QuorateError(
     'certificateUntrusted',
     `${address} does not know the CA that the token names (${fingerprint}): it belongs to another cluster, or its cluster has removed that CA, and you need a new token`,
@@ -66,7 +69,7 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
 
 function isCertificate(text: string): boolean {
   try {
-    return new X509Certificate(text).ca;
+    return parseCertificate(text).ca;
   } catch {
     return false;
   }
@@ -74,4 +77,4 @@ function isCertificate(text: string): boolean {
 
 /** The cluster's part of a token. */
 export const clusterDigest = (clusterId: string): string =>
-  createHash('sha256').update(clusterId).digest('hex').slice(0, 8);
+  loadCrypto().createHash('sha256').update(clusterId).digest('hex').slice(0, 8);

@@ -2,6 +2,7 @@ import type { PeerCertificate } from 'node:tls';
 import { parseCertificateSubject } from '../protocol/certificate-subject.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
+import { fetchCa } from './fetch-ca.js';
 import type { TlsOptions, Trust } from './pool.js';
 
 export type { TlsOptions, Trust };
@@ -31,9 +32,7 @@ export function createTrust(token: string | undefined, signal?: AbortSignal): Tr
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
     if (found === null) {
-      const request =
-        pending.get(address) ??
-        import('./fetch-ca.js').then(({ fetchCa }) => fetchCa(address, fingerprint, signal));
+      const request = pending.get(address) ?? fetchCa(address, fingerprint, signal);
       pending.set(address, request);
       try {
         found = await request;

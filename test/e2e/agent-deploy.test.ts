@@ -1,5 +1,6 @@
 /** What deployments and bundlers do to an application that runs. */
 import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import {
   cpSync,
   existsSync,
@@ -11,6 +12,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { createRequire } from 'node:module';
+import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
@@ -18,6 +20,7 @@ import t, { type Test } from '../exact-tap.js';
 import type { AgentOptions, startAgent } from '../../src/agent/index.js';
 import { StoredFlags } from '../../src/agent/stored-flags.js';
 import { QuorateClient } from '../../src/index.js';
+import { formatToken, SECRET_LENGTH } from '../../src/protocol/token.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { packageRoot } from '../package-root.js';
 import { temporary, waitFor } from './cluster.js';
@@ -123,6 +126,32 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
     timeout: 60_000,
   } as const;
   t.equal(spawnSync(process.execPath, ['-e', script], options).stdout, 'true []\n');
+});
+
+t.test('a client asks for its CA after the files of its package are gone', async (t) => {
+  const lib = install(t);
+  const copy: { QuorateClient: typeof QuorateClient } = createRequire(lib)(join(lib, 'index.cjs'));
+  rmSync(lib, { recursive: true });
+  const token = formatToken({
+    role: 'submit',
+    cluster: '0'.repeat(8),
+    caFingerprint: '0'.repeat(32),
+    id: 'a'.repeat(8),
+    secret: 'a'.repeat(SECRET_LENGTH),
+  });
+  let hasConnected = false;
+  const server = createServer((socket) => {
+    socket.destroy();
+    hasConnected = true;
+    void client.close();
+  }).listen(0, '127.0.0.1');
+  t.teardown(() => server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  const client = new copy.QuorateClient({ managers: [`https://127.0.0.1:${port}`], token });
+  t.teardown(() => client.close());
+  await t.rejects(client.submit('one', null), /closed/);
+  t.ok(hasConnected);
 });
 
 t.test('backups and retention stay until an agent gives others', async (t) => {

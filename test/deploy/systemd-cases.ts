@@ -183,15 +183,15 @@ t.test(
       'processes are limited by default',
     );
     await guest.sh('touch /run/first-boot');
-    const id = await submit('touch file; [ -e /run/first-boot ] && sleep 3000; id -un');
+    const script = 'touch file; [ -e /run/first-boot ] && sleep 3000; id -un';
+    const id = await submit(script, { maxAttempts: 2 });
+    const atMostOnce = await submit(script);
     await running(id);
+    await running(atMostOnce);
     await guest.sh('echo "maxProcesses: 150" >> /etc/quorate/worker.yaml');
     await guest.reboot();
-    t.match(
-      await finished(id),
-      { state: 'succeeded', result: { output: /^quorate-task\b/ } },
-      'it has not lost its only attempt',
-    );
+    t.match(await finished(id), { state: 'succeeded', result: { output: /^quorate-task\b/ } });
+    t.match(await finished(atMostOnce), { state: 'failed' }, 'unless it may start only once');
     t.match(await client.getTask('task-1'), { state: 'succeeded' });
     t.strictSame(
       (await client.nodes.list()).map((node) => node.id),
@@ -204,8 +204,11 @@ t.test(
 t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
   const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { maxAttempts: 2 });
   await running(id);
+  // The guest has no container engine, so this stands for the script that kills a container.
+  await guest.sh(`echo 'mkdir "/run/stopped"' > /run/quorate-worker/test.pl`);
   await guest.sh('systemctl kill --signal KILL --kill-whom main quorate-worker');
   t.match(await finished(id), { state: 'succeeded' });
+  t.equal(await guest.sh('ls -d /run/stopped'), '/run/stopped', 'its stop scripts have run');
   await cleanedUp();
 });
 

@@ -32,7 +32,10 @@ export interface StepContext {
 
 /** How a step is retried. The defaults are the options of its task. */
 export interface StepOptions {
-  /** How many tries may fail before the handler gets the error. */
+  /**
+   * How many tries may fail before the handler gets the error. With 1, an interrupted try is not
+   * repeated either: the step throws an error with the code `stepInterrupted`.
+   */
   readonly maxAttempts?: number;
   /** The waits between its tries: `delay`, `maxDelay` and `jitter`, as for a task. */
   readonly backoff?: NonNullable<TaskRequest['backoff']>;

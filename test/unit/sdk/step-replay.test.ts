@@ -1,4 +1,5 @@
 /** What a handler sees of its steps: retries, errors, checkpoints, its input, deploys and cancels. */
+import { once } from 'node:events';
 import { z } from 'zod';
 import t, { type Test } from '../../exact-tap.js';
 import {
@@ -340,4 +341,63 @@ t.test('an endless loop hands over to one successor, also if its worker is lost'
   );
   await after('200m');
   t.same(log, [0, 1, 2]);
+});
+
+t.test('a step with one attempt is not repeated after a loss, until it is retried', async (t) => {
+  const { cluster, client, log, effect, submit, after } = await start(t);
+  cluster.loseWorkerAtEachStep('main');
+  await submit(async (_, { step }) => {
+    await step('repeatable', effect('repeatable'));
+    await step('once', effect('once'), ONCE);
+    return 'done';
+  });
+  t.equal(await after('10m'), 'stepInterrupted');
+  t.same(log.splice(0), ['repeatable', 'repeatable', 'once']);
+  await client.retry('main');
+  t.equal(await after('10m'), 'done');
+  t.same(log, ['once']);
+});
+
+t.test('a handler can catch the shutdown of a step with one attempt', async (t) => {
+  const { client, log, deploy, after } = await start(t);
+  let onBegun = (): void => {};
+  const begun = new Promise<void>((resolve) => {
+    onBegun = resolve;
+  });
+  const main: Handler = (_, { step }) =>
+    step(
+      'once',
+      async ({ signal }) => {
+        onBegun();
+        if (log.push('once') === 1) await once(signal, 'abort');
+      },
+      ONCE,
+    ).catch(({ code }) => `caught ${code}`);
+  const worker = await deploy(main);
+  await client.submit('main', null, { id: 'main' });
+  await begun;
+  await worker.close({ timeout: 0 });
+  await deploy(main);
+  t.equal(await after('1m'), 'caught stepInterrupted');
+  t.same(log, ['once']);
+});
+
+t.test('a step with one attempt continues after a postponement', async (t) => {
+  const { log, submit, after } = await start(t);
+  const poll = () => (log.push('try') < 3 ? raise(new PostponeError('1m'))() : 'done');
+  await submit((_, { step }) => step('once', poll, ONCE));
+  t.equal(await after('10m'), 'done');
+});
+
+t.test('a step with one attempt still runs if its attempt ends before its body', async (t) => {
+  const { client, log, effect, submit, after } = await start(t);
+  // A Map cannot be stored, which ends the attempt while the start of the second step is written.
+  const values = [new Map([[1, 2]])];
+  await submit(async (_, { step }) => {
+    await Promise.all([step('first', () => values.pop()), step('once', effect('once'), ONCE)]);
+    return 'done';
+  });
+  t.same([await after('1m'), log], ['invalidStep', []]);
+  await client.retry('main');
+  t.same([await after('1m'), log], ['done', ['once']]);
 });

@@ -19,6 +19,8 @@ export type Note =
   | { readonly type: 'noChildren' }
   /** The handler failed outside its steps, so its next run reads the checkpoints anew. */
   | { readonly type: 'restart' }
+  /** The body of an at-most-once step is about to run, or has not run after all. */
+  | { readonly type: 'started' | 'notStarted' }
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -49,6 +51,8 @@ export class Replay {
   readonly reads = new Map<string, (SerializedValue | null)[]>();
   /** The cursors whose loop has not ended, with the number of the read that gets the latest value. */
   readonly cursors = new Map<string, number>();
+  /** The names of the at-most-once steps whose try may have begun, and has no stored end. */
+  readonly started = new Set<string>();
   /** The longest known await outside the steps, in milliseconds, or 0. */
   awaitedMs = 0;
   input: ParsedInput | null = null;
@@ -73,7 +77,10 @@ export class Replay {
     for (const { kind, ref } of entries) if (kind === 'reopen') withdrawn.add(ref);
     entries.forEach((entry, index) => {
       if (!withdrawn.has(index)) this.add(entry, index);
-      else if (entry.kind === 'failure') this.calls.delete(toKey(entry.name));
+      else if (entry.kind === 'failure') {
+        this.calls.delete(toKey(entry.name));
+        this.started.delete(entry.name);
+      }
     });
     for (const { outcome } of this.calls.values())
       if (outcome !== null) this.#outcomeIndexes.add(outcome.index);
@@ -103,8 +110,10 @@ export class Replay {
         return null;
       case 'step':
       case 'failure':
+        this.started.delete(name);
         return Object.assign(this.#getCall('step', entry), { outcome: { entry, index } });
       case 'backoff': {
+        this.started.delete(name);
         const call = this.#getCall('step', entry);
         this.#waits.set(index, call);
         return Object.assign(call, { tries: entry.tries ?? 0, isInBackoff: true });
@@ -154,6 +163,8 @@ export class Replay {
         this.reads.get(entry.name)?.splice(note.read, 1, note.payload);
       }
     } else if (note.type === 'idle') this.#setBegun(-1);
+    else if (note.type === 'started') this.started.add(entry.name);
+    else if (note.type === 'notStarted') this.started.delete(entry.name);
     else if (note.type === 'read') {
       const reads = this.reads.get(entry.name) ?? [];
       reads.push(note.payload);

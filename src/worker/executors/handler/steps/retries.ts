@@ -14,6 +14,8 @@ import { storeError } from './stored-errors.js';
 
 export interface RetryPolicy {
   readonly maxAttempts: number;
+  /** The step's own `maxAttempts` is 1. A task with that option is not started again anyway. */
+  readonly isAtMostOnce: boolean;
   readonly backoff: { readonly delay: number; readonly maxDelay: number; readonly jitter: number };
 }
 
@@ -33,7 +35,11 @@ export function toRetryPolicy(task: Assignment, options: StepOptions = {}): Retr
   const { jitter = inherited.jitter } = own;
   if (!(jitter >= 0 && jitter <= 1))
     throw new RangeError(`backoff.jitter: expected a number from 0 to 1, got ${jitter}`);
-  return { maxAttempts, backoff: { delay, maxDelay, jitter } };
+  return {
+    maxAttempts,
+    isAtMostOnce: options.maxAttempts === 1,
+    backoff: { delay, maxDelay, jitter },
+  };
 }
 
 /** One run of a step's body. */

@@ -132,6 +132,8 @@ export class Steps {
   readonly #open = new Map<string, Call>();
   /** The steps whose body is due. */
   readonly #due = new Set<Call>();
+  /** The at-most-once steps whose start this run has noted, and whose body has not begun. */
+  readonly #starting = new Set<Call>();
   #runningBodies = 0;
   /** unknown: no body has run, so one of an earlier attempt may lack its outcome. */
   #outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
@@ -638,9 +640,18 @@ export class Steps {
         if (this.#requestedBegin >= step.beginsAt) continue;
         this.#requestedBegin = step.beginsAt;
         this.#append(call, { kind: 'begin', seen: step.beginsAt });
+        continue;
+      }
+      const needsNote = step.policy.isAtMostOnce && !this.#starting.has(call);
+      const wasInterrupted = needsNote && this.#replay.started.has(call.name);
+      if (needsNote && !wasInterrupted) {
+        this.#starting.add(call);
+        this.#note({ type: 'started' }, call.name);
       } else if (this.#unstoredNotes === 0) {
         this.#due.delete(call);
-        void step.context.runInAsyncScope(() => this.#runBody(call, step));
+        this.#starting.delete(call);
+        const body = wasInterrupted ? () => Promise.reject(toInterruption(call)) : step.body;
+        void step.context.runInAsyncScope(() => this.#runBody(call, { ...step, body }));
       }
     }
   }
@@ -669,7 +680,12 @@ export class Steps {
       const isCancelled = isCancellable && this.#cancel !== null;
       if (this.#stopReason !== null || this.#abortion !== null) this.#outcomes = 'incomplete';
       // If nothing else is open the task itself is postponed, so polling adds nothing to its history.
-      else if (isPostponement(error) && this.#open.size === 1 && this.#replay.cancelIndex === null)
+      else if (
+        isPostponement(error) &&
+        !policy.isAtMostOnce &&
+        this.#open.size === 1 &&
+        this.#replay.cancelIndex === null
+      )
         this.#abort(error);
       else {
         const failed = { policy, idempotencyKey, attempt, isCancelled };
@@ -728,6 +744,8 @@ export class Steps {
     const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
     if (!hasHandlerEnded && this.#loggedAt > this.#replay.seen) this.#note({ type: 'logged' });
     this.#loggedAt = -1;
+    for (const { name } of this.#starting) this.#note({ type: 'notStarted' }, name);
+    this.#starting.clear();
     if (end.type === 'suspended' || this.#hasLastNotes) return;
     this.#hasLastNotes = true;
     const hasFailed =
@@ -747,6 +765,12 @@ const toWaitError = ({ kind, name }: Call, why: string | undefined): Error =>
   kind === 'children'
     ? codedError('childFailed', `children '${name}': ${why}`)
     : codedError('signalTimeout', `signal '${name}': ${why}`);
+
+const toInterruption = ({ name }: Call): Error =>
+  codedError(
+    'stepInterrupted',
+    `step '${name}' was interrupted, and has maxAttempts: 1: find out whether its work was done, and retry the task if not`,
+  );
 
 const toEngineError = (name: string, error: unknown): Error =>
   error instanceof NonRetryableError

@@ -76,6 +76,19 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   }
 }
 
+/**
+ * Throws TriggerError for a numeric weekday beside a `?`, which is how Quartz and AWS write every
+ * pattern with weekdays. It is only for new patterns, so that stored ones keep running.
+ */
+export function refuseAmbiguousWeekday(pattern: string): void {
+  const [day, , weekday = ''] = pattern.trim().split(/\s+/).slice(-3);
+  if (day === '?' && /(^|[,-])\d/.test(weekday))
+    throw new TriggerError(
+      'cron',
+      `${JSON.stringify(pattern)} is ambiguous, because day 1 of the week is Sunday in Quartz and Monday in cron: name the days (MON), or write * instead of ? if 1 means Monday`,
+    );
+}
+
 /** The macros of crontab(5). */
 const MACROS = new Map([
   ['@yearly', '0 0 1 1 *'],

@@ -112,6 +112,8 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
     await t.rejects(put(sim, body), { code: 'invalidRequest', message });
   };
   await rejected({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
+  for (const cron of ['0 0 12 ? * 6', '0 12 ? * MON-6', '0 0 12 ? * MON,6L', 'TZ=UTC 0 0 ? * 2#1'])
+    await rejected({ cron }, /^schedule\.cron: .*Quartz/);
   await rejected({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
   await rejected({ cron: '0 25 * * *' }, /^schedule\.cron: .*hour: 25/);
   await rejected(
@@ -235,6 +237,8 @@ t.test("other tools' patterns mean what they mean there", async (t) => {
     '0/5 * * * *': '01-01T00:05:00',
     '15 30 2 * * *': '01-01T02:30:15',
     '0 0 12 ? * MON': '01-04T12:00:00',
+    '0 0 12 ? * FRI#3': '01-15T12:00:00',
+    '0 0 12 * * 6': '01-02T12:00:00',
     '0 0 12 L * ?': '01-31T12:00:00',
     'CRON_TZ=Asia/Tokyo @midnight': '01-01T15:00:00',
   }))

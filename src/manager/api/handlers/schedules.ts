@@ -21,7 +21,7 @@ import {
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { randomString } from '../../../shared/random.js';
-import { TriggerError } from '../../cron/next-run.js';
+import { refuseAmbiguousWeekday, TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, redactFor } from '../access/roles.js';
@@ -232,6 +232,7 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   const nowMs = toTriggerTime(trigger, replica.state.clockSegments, clusterMs);
   try {
     const first = nextOccurrence(trigger, nowMs, nowMs);
+    if (trigger.type === 'cron') refuseAmbiguousWeekday(trigger.pattern);
     if (first !== null) return first;
   } catch (error) {
     throw error instanceof TriggerError ? invalidField([error.field], error.message) : error;

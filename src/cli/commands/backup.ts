@@ -10,6 +10,7 @@ import { createTokenFile } from '../lib/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
+  replaceStoppedDefault,
   resolveTarget,
   jsonOption,
   withClient,
@@ -113,6 +114,7 @@ async function backUpDirectory(
 async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   let rejection: QuorateError | null = null;
+  await replaceStoppedDefault(flags);
   const { managers, credentials } = resolveTarget(flags);
   for (const address of managers) {
     const response = await download(address, 'getBackup', idleTimeoutMs, credentials);

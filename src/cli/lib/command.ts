@@ -8,10 +8,12 @@ import {
   findAgents,
   findRunningAgents,
   isDirectory,
+  isListening,
   refuseStoppedAgent,
   requireAccess,
   waitForAgent,
 } from './config/agents.js';
+import { findPeers } from './config/local-peers.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
@@ -24,6 +26,8 @@ import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from '
 import { decodeToJson } from '../../shared/payload.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
+/** Where `quorate dev` and the README put the next managers of that cluster. */
+const DEFAULT_PEERS = ['http://127.0.0.1:7102', 'http://127.0.0.1:7103'];
 
 /** The flags of every command that talks to a cluster. */
 export interface ClusterFlags {
@@ -194,6 +198,18 @@ export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
   return toTarget({});
 }
 
+/**
+ * If the default manager is down, adds its local peers to `flags.managers`. Throws QuorateError
+ * noLeader if it has none, and an agent of this folder has stopped.
+ */
+export async function replaceStoppedDefault(flags: ClusterFlags): Promise<void> {
+  const isDefault = flags.isDefaultCluster === true && flags.managers === DEFAULT_MANAGERS;
+  if (!isDefault || (await isListening(DEFAULT_MANAGERS))) return;
+  const peers = await findPeers(DEFAULT_MANAGERS, DEFAULT_PEERS);
+  if (peers.length === 0) await refuseStoppedAgent(DEFAULT_MANAGERS);
+  else flags.managers = [...peers, DEFAULT_MANAGERS].join(',');
+}
+
 /** Runs `work` with a client, and closes the client in any case. */
 export async function withClient<T>(
   flags: ClusterFlags,
@@ -201,8 +217,7 @@ export async function withClient<T>(
 ): Promise<T> {
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   await waitForAgent(flags.managers, DEFAULT_MANAGERS, timeoutMs);
-  if (flags.isDefaultCluster === true && flags.managers === DEFAULT_MANAGERS)
-    await refuseStoppedAgent(DEFAULT_MANAGERS);
+  await replaceStoppedDefault(flags);
   const { managers, credentials } = resolveTarget(flags);
   const hint = isDirectory(flags.managers)
     ? `Start the agent of ${flags.managers}, or the program that contains it`

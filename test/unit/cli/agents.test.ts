@@ -1,5 +1,7 @@
 import { chownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
+import { once } from 'node:events';
+import { createServer as createHttpServer } from 'node:http';
+import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import {
@@ -16,6 +18,7 @@ import {
   requireAccess,
   waitForAgent,
 } from '../../../src/cli/lib/config/agents.js';
+import { findPeers } from '../../../src/cli/lib/config/local-peers.js';
 import { freePort } from '../../../src/cli/lib/children.js';
 import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
 import t from '../../exact-tap.js';
@@ -110,4 +113,17 @@ t.test('agents in one folder need no choice only if they are one cluster', async
   t.equal(choose(['11111111', '11111111'], ca), `${folder}/a0`);
   t.throws(() => choose(['11111111', '22222222'], ca), /several agents/);
   t.throws(() => choose(['11111111', '11111111'], null), /several agents/, 'a copied directory');
+});
+
+t.test('only managers of its own cluster stand in for the default address', async (t) => {
+  const address = 'http://127.0.0.1:7101';
+  const responses = [{ managers: [{ address }] }, { managers: [{ address: 'http://m:1' }] }, null];
+  const candidates: string[] = [];
+  for (const body of responses) {
+    const server = createHttpServer((_, response) => response.end(JSON.stringify(body)));
+    t.teardown(() => server.close());
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    candidates.push(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+  }
+  t.same(await findPeers(address, ['http://127.0.0.1:1', ...candidates]), [candidates[0]]);
 });

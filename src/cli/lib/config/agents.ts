@@ -157,7 +157,7 @@ export async function waitForAgent(
   }
 }
 
-async function isListening(address: string): Promise<boolean> {
+export async function isListening(address: string): Promise<boolean> {
   const { hostname, port } = new URL(address);
   const socket = connect(Number(port), hostname);
   return once(socket, 'connect')

@@ -89,7 +89,10 @@ const DETAILS: Record<
   secretMissing: (node, task) =>
     task.options.secrets
       .filter((name) => !node.secrets.includes(name))
-      .map((name) => ({ code: 'secretMissing', detail: `its worker has no secret ${name}` })),
+      .map((name) => ({
+        code: 'secretMissing',
+        detail: `its worker has no secret ${name} (a file in its --secrets)`,
+      })),
   volumeMissing: (node, task) =>
     task.options.volumes
       .filter(({ name }) => !node.readyVolumes.includes(name))

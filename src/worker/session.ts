@@ -106,6 +106,8 @@ export class WorkerSession {
   #restarting = false;
   /** The worker has changed its node spec. */
   #specChanged = false;
+  /** The code of the last rejection since the last registration. Its repeats are not logged. */
+  #rejectedWith: string | null = null;
   /** The current registration has no capacity. */
   #withoutCapacity = false;
   /** The callers of `updateSpec` whose change has not been sent, and those whose change has. */
@@ -349,11 +351,13 @@ export class WorkerSession {
       this.#connection.markFailed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
-      this.#logger.log(
-        code === 'stateFull' ? 'warn' : 'info',
-        'a manager rejected the registration',
-        { leader, code, detail },
-      );
+      if (code !== this.#rejectedWith)
+        this.#logger.log(
+          code === 'stateFull' ? 'warn' : 'info',
+          'a manager rejected the registration',
+          { leader, code, detail },
+        );
+      this.#rejectedWith = code;
       // Let the lease expire: a node that cannot register cannot report, so its tasks must move.
       if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
@@ -376,6 +380,7 @@ export class WorkerSession {
     held: readonly { readonly taskId: string; readonly epoch: number }[],
   ): void {
     this.stats.registrations++;
+    this.#rejectedWith = null;
     this.#session = response.session;
     // The cluster may have been restored to a time before children ran.
     this.#attempts.resultCache.clear();

@@ -52,10 +52,12 @@ t.test('services that need attention are listed worst first', async (t) => {
       service('back', 2, ended('rolledBack', -1000)),
       service('full', 2, { state: 'updating', blocked: 'no room' }),
       service('short', 1),
+      service('restarted', 2, { state: 'degraded' }),
       service('broken', 0, ended('failed', -3_600_000)),
     ),
     [
       'bad Service broken has 0 of 2 instances healthy. Version 3 failed: exit code 1',
+      'bad Service restarted has 2 of 2 instances healthy, but one was restarted just now: see quorate services restarted.',
       'bad Service short has 1 of 2 instances healthy: see quorate services short.',
       'warn Service back has 2 of 2 instances healthy. Version 3 failed and was rolled back: exit code 1',
       'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',

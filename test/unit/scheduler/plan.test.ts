@@ -613,7 +613,7 @@ t.test('devices and secrets are considered in placement and in explain', async (
     unblock: [/^Put the secret A into the directory/],
   });
   t.match(why('s').nodes.find(({ nodeId: id }) => id === 'm')?.reasons, [
-    { code: 'secretMissing', detail: 'its worker has no secret A' },
+    { code: 'secretMissing', detail: 'its worker has no secret A (a file in its --secrets)' },
   ]);
   c.register('m', { secrets: ['B', 'A'] });
   t.same(c.place(), { s: 'm' });

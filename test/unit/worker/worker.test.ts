@@ -587,6 +587,17 @@ t.test('start retries until there is a cluster, and logs why it is waiting', asy
   await clock.until(() => ready, 'registered', 2000);
 });
 
+t.test('a rejection of the registration that repeats is logged once', async (t) => {
+  const { clock, cluster, worker, logged } = await setUp(t);
+  cluster.intercept = ({ name }) =>
+    name === 'registerNode' ? refusal('notBootstrapped', 'too few voters') : null;
+  void worker.start();
+  await clock.until(() => cluster.count('registerNode') > 3, 'repeated', 10_000);
+  t.equal(logged.filter((line) => /rejected the registration/.test(line)).length, 1);
+  cluster.intercept = () => null;
+  await clock.until(() => worker.stats.registrations === 1, 'registered', 2000);
+});
+
 t.test('a task that this worker cannot run fails at once', async (t) => {
   const { cluster } = await started(t);
   cluster.assign('n1', 'a', { type: 'exec', argv: ['true'], env: {}, cwd: null });

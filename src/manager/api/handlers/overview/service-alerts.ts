@@ -33,5 +33,8 @@ function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
       'rolloutRolledBack',
       `. Version ${failure.version} failed and was rolled back: ${failure.reason}`,
     );
-  return state === 'degraded' ? create('serviceDegraded', `: see quorate services ${id}.`) : null;
+  if (state !== 'degraded') return null;
+  const isRecovering = counts.desired > 0 && counts.healthy >= counts.desired;
+  const why = isRecovering ? ', but one was restarted just now' : '';
+  return create('serviceDegraded', `${why}: see quorate services ${id}.`);
 }

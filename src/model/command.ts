@@ -151,6 +151,8 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly priority?: number;
       readonly runAt?: ClusterTime;
+      /** The `correctedMs` of the clock when `runAt` was converted. Absent means the present one. */
+      readonly correctedMs?: number;
     }
   /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
   | {

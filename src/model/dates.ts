@@ -1,4 +1,3 @@
-import type { Revision, TaskId } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
 
 /**
@@ -13,21 +12,16 @@ export interface ClockSegment {
   /** How long all managers were off before it. The cluster's time includes that. */
   readonly downtimeMs: number;
   readonly aheadMs: number;
-  /** The corrections that have not reached all tasks yet, oldest first. Only in the last segment. */
-  readonly corrections?: readonly Correction[];
+  /** The sum of all changes of `aheadMs`, apart from those that 0.3.0 has made. Absent means 0. */
+  readonly correctedMs?: number;
+  /** The passes over the unfinished tasks that corrections still need. Only in the last segment. */
+  readonly sweeps?: readonly Sweep[];
 }
 
-/** A change of the date, after which the future dates of earlier tasks are other cluster times. */
-export interface Correction {
-  readonly at: ClusterTime;
-  readonly revision: Revision;
-  /** What is added to those times. */
-  readonly byMs: number;
-  /** The range of packs that is left, by queuedSeq. */
+/** The range of packs that is left, by queuedSeq. */
+export interface Sweep {
   readonly fromSeq: number;
   readonly toSeq: number;
-  /** The tasks that have got a new `runAt` since, which is right already. */
-  readonly rescheduled: readonly TaskId[];
 }
 
 const FIRST: ClockSegment = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
@@ -35,6 +29,21 @@ const FIRST: ClockSegment = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
 /** The current segment. The list is empty if the date was never corrected. */
 export const lastClockSegment = (segments: readonly ClockSegment[]): ClockSegment =>
   segments[segments.length - 1] ?? FIRST;
+
+export const getCorrectedMs = (segments: readonly ClockSegment[]): number =>
+  lastClockSegment(segments).correctedMs ?? 0;
+
+/** Converts a date to the value of a task's option. Store the present `correctedMs` with it. */
+export const toOptionTime = (segments: readonly ClockSegment[], dateMs: WallTime): ClusterTime =>
+  (dateMs as number) - lastClockSegment(segments).aheadMs;
+
+/** The reverse, for a value that was stored with this `correctedMs`. */
+export const toOptionDate = (
+  segments: readonly ClockSegment[],
+  timeMs: ClusterTime,
+  correctedMs: number,
+): WallTime =>
+  (timeMs as number) + lastClockSegment(segments).aheadMs - getCorrectedMs(segments) + correctedMs;
 
 /** Converts a time of the cluster to a date, in milliseconds since 1970. */
 export function toWallTime(segments: readonly ClockSegment[], timeMs: ClusterTime): WallTime {

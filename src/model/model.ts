@@ -221,6 +221,8 @@ export const STORED_OPTIONS = {
   application: '',
   /** The queues of its submitter's token at that time, which limit its children; null for all. */
   submitterScope: null as readonly string[] | null,
+  /** The `correctedMs` of the clock (dates.ts) when its dates were last converted to cluster times. */
+  correctedMs: 0,
   /** null for a task that is in no workflow and has no dependencies. */
   links: null as TaskLinks | null,
 };
@@ -241,6 +243,10 @@ export const OWN_OPTIONS = {
   links,
 };
 export type OwnOptions = Readonly<typeof OWN_OPTIONS>;
+export function hasDates(own: OwnOptions): boolean {
+  if (own !== OWN_OPTIONS) for (const name of TIME_OPTION_NAMES) if (own[name] !== 0) return true;
+  return false;
+}
 /** All other options. Unfinished tasks in which they are equal share one object for them. */
 export const SHARED_OPTIONS = { ...shared } as SharedOptions;
 export type SharedOptions = Readonly<typeof shared> & KindOptions;

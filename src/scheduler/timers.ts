@@ -27,7 +27,7 @@ export function nextDueMs(state: ClusterState): ClusterTime | null {
   const at = Math.min(
     nextChangeAt(state),
     state.histories.dropped.first === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
-    state.clockSegments.at(-1)?.corrections === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
+    state.clockSegments.at(-1)?.sweeps === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
     nextLimitOpensAt(state.queues),
     state.queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
   );

@@ -162,6 +162,7 @@ export class Oracle {
       if (block.commands.some(({ type }) => type === 'purge' || type === 'deleteTask'))
         checkPayloads(this.records);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
+      this.ledger.dates.settled(entry.index);
       this.asked.settled(entry.index);
       this.workflows.settled(this.state);
     }

@@ -1,4 +1,5 @@
 import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
+import { withCorrection } from '../state/corrections.js';
 import { withOptions, withStatus } from '../../model/spec.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished, findRemains } from '../state/finished.js';
@@ -250,7 +251,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
   for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
-  const spec = withOptions(finished, {
+  const spec = withOptions(withCorrection(state, finished), {
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
   });
   addTask(context, spec, {
@@ -439,7 +440,11 @@ function checkRetry(
     return rejected(id, 'its children are still being cancelled: wait for their end');
   const obstacle = fresh ? null : findRetryObstacle(context, finished);
   if (obstacle !== null) return rejected(id, obstacle);
-  const retried = withStatus(finished, { state: 'pending', finishedAt: null, result: null });
+  const retried = withStatus(withCorrection(state, finished), {
+    state: 'pending',
+    finishedAt: null,
+    result: null,
+  });
   if (isOverdue(retried, state.nowMs))
     return {
       code: 'deadlineExceeded',

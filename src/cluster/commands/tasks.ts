@@ -7,6 +7,7 @@ import {
   findEnded,
   removeEntry,
 } from '../state/change-task.js';
+import { withCorrection } from '../state/corrections.js';
 import { describeWork } from '../state/health.js';
 import { excludesNode } from '../queries/avoid.js';
 import { recordStart } from './health.js';
@@ -87,15 +88,13 @@ function withApplication({ tasks }: ClusterState, spec: TaskSpec): TaskSpec {
 /** Enqueues a task whose id no unfinished task has. */
 export function addTask(context: ApplyContext, spec: TaskSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
-  const task = createEntry(
-    state,
-    createTask(
-      storeInput(state, withApplication(state, spec)),
-      carried?.submitted ?? context.submitted,
-      carried?.queuedSeq ?? ++state.queuedSeq,
-      carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
-    ),
+  const created = createTask(
+    storeInput(state, withApplication(state, spec)),
+    carried?.submitted ?? context.submitted,
+    carried?.queuedSeq ?? ++state.queuedSeq,
+    carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
   );
+  const task = createEntry(state, withCorrection(state, created));
   const before = carried?.previousState ?? null;
   if (isJob(task.options)) state.counts.pending++;
   state.tasks.add(task);

@@ -1,21 +1,23 @@
 import type { Command, Outcome } from '../../model/command.js';
+import { getCorrectedMs } from '../../model/dates.js';
 import { withOptions } from '../../model/spec.js';
 import { nextDeadline } from '../state/deadlines.js';
 import { changeOptions, changeTask } from '../state/change-task.js';
+import { getCorrection, withCorrection } from '../state/corrections.js';
 import { findFinished } from '../state/finished.js';
 import { dequeue, dueAt } from '../state/queue.js';
 import { specBytes, statusBytes, taskBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';
-import { onRescheduled } from './clock.js';
 import { requeue } from './tasks.js';
 
 /** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
 export function updateTask(
   context: ApplyContext,
-  { taskId, priority, runAt }: Extract<Command, { type: 'updateTask' }>,
+  command: Extract<Command, { type: 'updateTask' }>,
 ): Outcome {
   const { state, index, lookup } = context;
+  const { taskId, priority } = command;
   const task = state.tasks.get(taskId);
   if (task?.status.state !== 'pending') {
     const other = task ?? findFinished(state.finished, taskId, lookup);
@@ -24,13 +26,23 @@ export function updateTask(
       : { code: 'taskNotPending', taskId, state: other.status.state };
   }
   const { options, own, status } = task;
-  const isRescheduled = runAt !== undefined && Math.max(runAt, dueAt(task)) > state.nowMs;
-  const next = isRescheduled ? nextDeadline(task) : null;
+  const correctedMs = getCorrectedMs(state.clockSegments);
+  const missedMs = correctedMs - (command.correctedMs ?? correctedMs);
+  const runAt = command.runAt && command.runAt - missedMs;
+  const current = withCorrection(state, task);
+  const isRescheduled = runAt !== undefined && Math.max(runAt, dueAt(current)) > state.nowMs;
+  const next = isRescheduled ? nextDeadline(current) : null;
   if (isRescheduled && next !== null && next.at <= runAt)
     return { code: 'deadlineExceeded', taskId, deadline: next.deadline };
   // Not earlier than now, or the task would seem to have waited for a node since then.
   const newOptions = isRescheduled
-    ? { priority, runAt: Math.max(runAt, state.nowMs), delay: 0 }
+    ? {
+        ...getCorrection(state, task),
+        correctedMs,
+        priority,
+        runAt: Math.max(runAt, state.nowMs),
+        delay: 0,
+      }
     : { priority };
   const newStatus = {
     original: status.original ?? { priority: options.priority, runAt: own.runAt, delay: own.delay },
@@ -48,6 +60,5 @@ export function updateTask(
   changeTask(context, task, newStatus);
   state.recorder.recordTask(task);
   requeue(context, task);
-  if (isRescheduled) onRescheduled(context, taskId);
   return { code: 'ok', revision: index };
 }

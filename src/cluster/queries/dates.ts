@@ -1,13 +1,19 @@
-import { toWallTime, type ClockSegment } from '../../model/dates.js';
+import { toOptionDate, toWallTime, type ClockSegment } from '../../model/dates.js';
 import type { NodeSnapshot, TaskSnapshot } from './views.js';
-import { type Attempt, ATTEMPT_TIMES, TASK_TIMES, TIME_OPTIONS } from '../../model/model.js';
+import {
+  type Attempt,
+  ATTEMPT_TIMES,
+  TASK_TIMES,
+  TIME_OPTION_NAMES,
+  type TimeOption,
+} from '../../model/model.js';
 import type { TimeField } from '../../model/time.js';
 
 /** Does not compile unless `fields` has every time of the view. */
 const timeFields = <View>(fields: Record<TimeField<View>, unknown>) =>
   Object.keys(fields) as TimeField<View>[];
 
-const TASK_FIELDS = timeFields<TaskSnapshot>({ ...TIME_OPTIONS, ...TASK_TIMES, submittedAt: 0 });
+const TASK_FIELDS = timeFields<Omit<TaskSnapshot, TimeOption>>({ ...TASK_TIMES, submittedAt: 0 });
 const ATTEMPT_FIELDS = timeFields<Attempt>(ATTEMPT_TIMES);
 const NODE_FIELDS = timeFields<NodeSnapshot>({ registeredAt: 0, updatedAt: 0, drainDeadline: 0 });
 
@@ -16,7 +22,12 @@ export function taskWithDates<View extends TaskSnapshot>(
   view: View,
   clockSegments: readonly ClockSegment[],
 ): View {
+  const { correctedMs = 0 } = view;
+  if (correctedMs !== 0) delete view.correctedMs;
   if (clockSegments.length === 0) return view;
+  const times: Record<TimeOption, number> = view;
+  for (const name of TIME_OPTION_NAMES)
+    if (times[name] !== 0) times[name] = toOptionDate(clockSegments, times[name], correctedMs);
   convertToDates(view, TASK_FIELDS, clockSegments);
   // The view shares its attempts with the state, which a read must not change.
   view.attempts = view.attempts.map((attempt) => ({ ...attempt }));

@@ -78,6 +78,8 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   serviceId?: string;
   /** Only a run of a schedule has it. */
   scheduleId?: string;
+  /** Absent if 0. `taskWithDates` needs it for the options, and removes it. */
+  correctedMs?: number;
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
   attempts: Attempt[];
@@ -123,6 +125,7 @@ export function taskView(task: Task, readPayload: PayloadReader): TaskSnapshot {
     revision: revisionOf(task),
     submittedRevision: task.submitted.revision,
   };
+  if (task.options.correctedMs !== 0) view.correctedMs = task.options.correctedMs;
   if (task.options.serviceId !== null) view.serviceId = task.options.serviceId;
   if (task.options.scheduleId !== '') view.scheduleId = task.options.scheduleId;
   return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));

@@ -89,7 +89,7 @@ export const findEnded = (context: ApplyContext, id: TaskId): Task | null =>
 export function changeOptions(
   context: ApplyContext,
   task: TaskEntry,
-  changes: Pick<OptionChanges, 'priority' | 'delay' | TimeOption>,
+  changes: Pick<OptionChanges, 'priority' | 'delay' | 'correctedMs' | TimeOption>,
 ): void {
   const { optionPool, usage } = context.state;
   const { options, own } = withOptions(task, changes);

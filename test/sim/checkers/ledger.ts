@@ -1,6 +1,7 @@
 import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
 import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
+import { DatesChecker } from './dates.js';
 import { fail } from '../failure.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { decodeValue } from '../../../src/shared/payload.js';
@@ -91,6 +92,7 @@ const NEVER = Number.POSITIVE_INFINITY;
  * their outcomes and the changed records.
  */
 export class Ledger {
+  readonly dates = new DatesChecker();
   readonly #cancelledEpochs = new Set<number>();
   readonly accounts = new Map<string, Account>();
   /** For each task that has failed or was cancelled, the log index at which it came back. */
@@ -148,11 +150,13 @@ export class Ledger {
     if (this.#atMs > 0 && block.at - this.#atMs > HOUR_MS)
       for (const account of this.accounts.values()) account.died = false;
     this.#atMs = Math.max(this.#atMs, block.at);
+    this.dates.beginBlock(this.#atMs);
     for (let at = 0; at < outcomes.length; at++)
       this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
   }
 
   #command(command: Command, outcome: Outcome, index: number): void {
+    this.dates.command(command, outcome);
     this.#hasServices ||= command.type === 'reconcileService';
     switch (command.type) {
       case 'submit': {
@@ -388,6 +392,7 @@ export class Ledger {
   #forget(account: Account, retryWindowMs: number, index: number): void {
     if (account.forgottenAt !== null) return;
     account.forgottenAt = index;
+    this.dates.forget(account.id);
     if (account.submittedAt + retryWindowMs > this.#atMs)
       account.rememberedUntil = account.submittedAt + retryWindowMs;
     this.stats.forgotten++;
@@ -409,6 +414,7 @@ export class Ledger {
           `block ${index} creates ${id} again; it was already submitted at revision ${known.submittedRevision}`,
         );
       this.stats.submitted++;
+      this.dates.submitted(command.task);
       this.accounts.set(id, {
         id,
         spec,
@@ -544,15 +550,14 @@ export class Ledger {
     }
     if (account.forgottenAt !== null)
       fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
+    // This compares the times, and the rest of the spec is compared below.
+    this.dates.record(task, index);
     const specText = JSON.stringify(specOf(task));
     if (specText !== account.specText) {
       const spec = canonicalSpec(
         withOptions(task, (account.isUpdated ? task.status.original : null) ?? {}),
       );
-      // A correction of the date moves the times, which TaskOptionsChecker follows.
-      if (
-        this.#corrected ? withoutDates(spec) !== withoutDates(account.spec) : spec !== account.spec
-      )
+      if (withoutDates(spec) !== withoutDates(account.spec))
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
@@ -680,6 +685,7 @@ const withoutDates = (spec: string): string =>
 const canonicalSpec = (spec: TaskSpec): string =>
   canonical({
     ...optionsOf(spec),
+    correctedMs: undefined,
     id: spec.id,
     // As in a request.
     run:

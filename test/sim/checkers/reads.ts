@@ -174,6 +174,7 @@ const DATES: ReadonlySet<string> = new Set([
   'runAt',
   'startDeadline',
   'deadline',
+  'correctedMs',
 ]);
 
 /** Compares by value, because a JSON round trip can occasionally reorder fields. */

@@ -42,9 +42,6 @@ export class TaskOptionsChecker {
   /** The finished tasks that this block retries. */
   #retried: { readonly id: string; readonly finishedSeq: number }[] = [];
   #atMs = 0;
-  /** How far the date is ahead of the cluster's time, and by how much this block changes that. */
-  #aheadMs = 0;
-  #jumpMs = 0;
 
   constructor(ledger: Ledger) {
     this.#ledger = ledger;
@@ -101,10 +98,6 @@ export class TaskOptionsChecker {
           task.spec = withOptions(task.spec, { runAt: command.runAt, delay: 0 });
         return;
       }
-      case 'setClock':
-        this.#jumpMs += command.aheadMs - this.#aheadMs;
-        this.#aheadMs = command.aheadMs;
-        return;
       case 'deleteTask': {
         // It may have finished in this block, and then leaves no record.
         const task = this.#tasks.get(command.taskId);
@@ -239,7 +232,10 @@ export class TaskOptionsChecker {
   record(id: string, now: Task | null, index: number): void {
     const task = this.#tasks.get(id);
     if (task === undefined || now === null) return;
-    const { unique, startDeadline, deadline, maxAttempts } = optionsOf(task.spec);
+    // The ledger has checked these times, which a correction of the clock moves.
+    const { runAt, startDeadline, deadline } = now.own;
+    task.spec = withOptions(task.spec, { runAt, startDeadline, deadline });
+    const { unique, maxAttempts } = optionsOf(task.spec);
     task.cancelRequested = now.status.cancelRequested;
     const alive = !FINISHED.has(now.status.state);
     const ended = !alive && now.status.finishedSeq !== task.finishedSeq;
@@ -290,17 +286,6 @@ export class TaskOptionsChecker {
       );
   }
 
-  /** Unfinished tasks keep their future dates when the date jumps. */
-  #keepDates(): void {
-    for (const task of this.#tasks.values())
-      for (const name of ['runAt', 'startDeadline', 'deadline'] as const) {
-        const { own, options } = task.spec;
-        if (task.alive && options.scheduleId === '' && own[name] > this.#atMs)
-          task.spec = withOptions(task.spec, { [name]: own[name] - this.#jumpMs });
-      }
-    this.#jumpMs = 0;
-  }
-
   /** Called after all changed records of the block. */
   settled(index: number): void {
     for (const { id, finishedSeq } of this.#retried) {
@@ -310,7 +295,6 @@ export class TaskOptionsChecker {
       this.stats.retried++;
     }
     this.#retried = [];
-    if (this.#jumpMs !== 0) this.#keepDates();
     for (const [key, alive] of this.#alive) {
       if (alive.size < 2) continue;
       const [first, second] = [...alive].sort(

@@ -45,6 +45,7 @@ Object.assign(REQUEST_ROWS, {
 
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, readInline, register, submit } = await import('./helpers.js');
+const { withOptions } = await import('../../../src/model/spec.js');
 const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
 const { specFromRequest } = await import('../../../src/cluster/commands/spec.js');
 const { toClusterTime } = await import('../../../src/model/dates.js');
@@ -153,8 +154,11 @@ t.test(
     const request = { remindAt: 2e12 };
     const submitNow = () => ({
       type: 'submit' as const,
-      task: specFromRequest({ run: handler, ...request }, taskId('a'), '', '', (date) =>
-        toClusterTime(c.state.clockSegments, Number(date)),
+      task: withOptions(
+        specFromRequest({ run: handler, ...request }, taskId('a'), '', '', (date) =>
+          toClusterTime(c.state.clockSegments, Number(date)),
+        ),
+        { correctedMs: 5000 },
       ),
     });
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });

@@ -10,7 +10,9 @@ import { taskWithDates } from '../../../src/cluster/queries/dates.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { taskId } from '../../../src/model/ids.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, submit } from '../cluster/helpers.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import { Cluster, handler, submit } from '../cluster/helpers.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createWriteHistogram } from '../../../src/manager/timed-storage.js';
@@ -311,7 +313,7 @@ t.test('tasks keep their dates when the clock is set, and their delays', async (
 });
 
 slow.test(
-  'corrections reach a backlog in slices, and spare dates that are given meanwhile',
+  'corrections reach a backlog in slices, and also dates that are given meanwhile',
   async (t) => {
     const c = new Cluster();
     const runAt = c.at + DAY_MS;
@@ -321,7 +323,8 @@ slow.test(
     c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     t.ok(count(runAt) > 0, 'one batch does not correct all');
     c.apply(
-      submit('new', { runAt: runAt - 5000 }),
+      // This one was converted before the correction.
+      submit('new', { runAt }),
       { type: 'updateTask', taskId: taskId('t5499'), runAt: runAt - 5000 },
       { type: 'setClock', downtimeMs: 0, aheadMs: -3000 },
     );
@@ -329,3 +332,61 @@ slow.test(
     t.equal(count(runAt + 3000), 5501);
   },
 );
+
+t.test('a finished task keeps its dates, and a retry obeys them', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1 });
+  const { process, replica } = sim.leader;
+  const call = (route: 'getTask' | 'cancelTask' | 'retryTask') =>
+    sim.wait(sim.call(sim.leader, route, { params: { id: 'a' }, body: {} }));
+  const jump = (byMs: number) => {
+    process.jumpWall(byMs);
+    return sim.elapse(15_000);
+  };
+  await jump(DAY_MS);
+  const runAt = Math.round(process.clock.wallMs()) + 12_000;
+  const dated = { id: 'a', runAt, deadline: runAt + 1000 };
+  await sim.wait(sim.submit(sim.leader, dated));
+  await call('cancelTask');
+  await jump(-DAY_MS);
+  t.match(await call('getTask'), dated);
+  await call('retryTask');
+  t.match(await call('getTask'), { ...dated, pendingReason: 'scheduled' });
+  t.equal(toWallTime(replica.state.clockSegments, nextDueMs(replica.state) as number), runAt);
+  await call('cancelTask');
+  await jump(2 * DAY_MS);
+  await t.rejects(call('retryTask'), { code: 'deadlineExceeded' });
+  sim.checkAll();
+});
+
+t.test('an element and an update that follow a correction get their dates', async (t) => {
+  const c = new Cluster();
+  const runAt = c.at + DAY_MS;
+  const request = { run: handler, runAt, array: { from: 0, to: 0 } };
+  c.submit('b', { deadline: runAt + 1 });
+  c.apply(
+    { type: 'submit', task: withLinks(specFromRequest(request, taskId('a')), request, null) },
+    { type: 'setClock', downtimeMs: 0, aheadMs: -5000 },
+    { type: 'updateTask', taskId: taskId('b'), runAt, correctedMs: 0 },
+  );
+  t.equal(c.task('a:0').own.runAt, runAt + 5000);
+  t.match(c.task('b').own, { runAt: runAt + 5000, deadline: runAt + 5001 });
+});
+
+t.test('a correction moves no sleep, no maxWait and no start that has come', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.submit('sleeps', { runAt: c.at });
+  c.place();
+  c.suspend('sleeps', [{ kind: 'sleep', name: 's', delay: DAY_MS }]);
+  const unique = { key: 'k', onConflict: 'replace', maxWait: '1h' } as const;
+  c.submit('debounced', { runAt: c.at + 3 * DAY_MS, unique });
+  const times = () => [
+    c.state.histories.dueAt,
+    ...['sleeps', 'debounced'].map((id) => c.task(id).own.runAt),
+  ];
+  const before = times();
+  for (const aheadMs of [-DAY_MS, DAY_MS]) {
+    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs });
+    t.same(times(), before);
+  }
+});

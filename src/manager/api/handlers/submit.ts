@@ -4,7 +4,13 @@ import { toStoredValue } from '../../../cluster/codec/payload.js';
 import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
-import { FINISHED, NO_RESULT, type ParameterValues, type TaskSpec } from '../../../model/model.js';
+import {
+  FINISHED,
+  hasDates,
+  NO_RESULT,
+  type ParameterValues,
+  type TaskSpec,
+} from '../../../model/model.js';
 import { findTask, resultView } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
 import { ExpansionBudget, MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
@@ -37,7 +43,7 @@ import {
 import { validateReferences } from './workflows/parameters.js';
 import { requireSuccess, resolveConflict } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
-import { toClusterTime } from '../../../model/dates.js';
+import { getCorrectedMs, toOptionTime } from '../../../model/dates.js';
 import { withOptions } from '../../../model/spec.js';
 
 /** The nesting levels that a request adds around the task's input. */
@@ -230,8 +236,10 @@ export const toTaskSpec = (
   caller: Caller | null,
 ): TaskSpec => {
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
-    time === 0 ? 0 : toClusterTime(state.clockSegments, timeMs(time)),
+    time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
   );
+  if (hasDates(spec.own))
+    spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });
   // A caller that sends plain JSON, or any text, leaves the encoding to this manager.
   if (typeof spec.input === 'string') {
     const input = encodeText(spec.input);

@@ -1,7 +1,7 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED } from '../../../model/model.js';
 import { matchesPendingFilter, type PendingReason } from '../../../model/queue.js';
-import { toWallTime, toClusterTime } from '../../../model/dates.js';
+import { getCorrectedMs, toOptionTime, toWallTime } from '../../../model/dates.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView, findTask } from '../../../cluster/queries/views.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
@@ -234,7 +234,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           ...(priority === undefined ? null : { priority }),
           ...(runAt === undefined
             ? null
-            : { runAt: dateMs === 0 ? 0 : toClusterTime(replica.state.clockSegments, dateMs) }),
+            : {
+                runAt: dateMs === 0 ? 0 : toOptionTime(replica.state.clockSegments, dateMs),
+                correctedMs: getCorrectedMs(replica.state.clockSegments),
+              }),
         },
         caller,
         task && taskBytes(task),

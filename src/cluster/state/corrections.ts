@@ -1,0 +1,42 @@
+import { getCorrectedMs } from '../../model/dates.js';
+import { hasDates, type Task, TIME_OPTION_NAMES, type TimeOption } from '../../model/model.js';
+import { createTask, withOptions } from '../../model/spec.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { ClusterState } from './state.js';
+
+type Correction = { [Name in TimeOption]?: ClusterTime } & { readonly correctedMs: number };
+
+/**
+ * The options with which a task keeps its dates after the corrections of the clock that it has
+ * missed, or null if it needs none (docs/decisions/time.md).
+ */
+export function getCorrection(
+  { clockSegments, nowMs }: ClusterState,
+  { own, options, status }: Task,
+): Correction | null {
+  if (!hasDates(own)) return null;
+  const correctedMs = getCorrectedMs(clockSegments);
+  if (options.correctedMs === correctedMs) return null;
+  const changes: Correction = { correctedMs };
+  for (const name of TIME_OPTION_NAMES) {
+    // The start deadline of a scheduled run comes from a duration.
+    if (own[name] === 0 || (name === 'startDeadline' && options.scheduleId !== '')) continue;
+    // A task that has been due stays due.
+    if (name === 'runAt' && own.runAt <= (status.finishedAt ?? nowMs)) continue;
+    changes[name] = Math.max(1, own[name] + options.correctedMs - correctedMs);
+  }
+  if (changes.runAt !== undefined && own.unique?.maxWait) {
+    const latestAt = status.debouncedSince + own.unique.maxWait;
+    // A start that `maxWait` has brought forward comes from a duration too.
+    if (own.runAt === latestAt) changes.runAt = latestAt;
+    else if (own.runAt < latestAt) changes.runAt = Math.min(changes.runAt, latestAt);
+  }
+  return changes;
+}
+
+/** The task itself, or a copy with those options. */
+export function withCorrection(state: ClusterState, task: Task): Task {
+  const changes = getCorrection(state, task);
+  if (changes === null) return task;
+  return createTask(withOptions(task, changes), task.submitted, task.queuedSeq, task.status);
+}

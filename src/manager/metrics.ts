@@ -1,3 +1,4 @@
+import { getLargest } from './shared/cluster-flags.js';
 import { X509Certificate } from 'node:crypto';
 import { findDegradedNodes, findSlowedNodes, findStuckTasks } from '../cluster/queries/trouble.js';
 import type { Histogram } from '../metrics/histogram.js';
@@ -353,8 +354,8 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'backup_interval_seconds',
-    'The configured interval between backups; 0 if there is none',
-    () => (backups?.everyMs ?? 0) / 1000,
+    'The configured interval between backups, of this manager or else of another; 0 if there is none',
+    () => (backups?.everyMs ?? getLargest(replica.monitor.listFlags(), 'backupEveryMs')) / 1000,
   );
   gauge(
     'backup_last_success_timestamp_seconds',

@@ -13,6 +13,11 @@ export interface ClusterSettings {
    * `maxStateBytes` and its default. Set by the leader.
    */
   readonly heapCapacityBytes: number | null;
+  /**
+   * The flags that the managers compare, by server id and then by name; null for a single manager.
+   * Set by the leader.
+   */
+  readonly managerFlags: Readonly<Record<number, Readonly<Record<string, number>>>> | null;
 }
 
 export const DEFAULT_SETTINGS: ClusterSettings = {
@@ -21,6 +26,7 @@ export const DEFAULT_SETTINGS: ClusterSettings = {
   maxPayloadStorageBytes: 16 * 2 ** 30,
   autoCreateVolumes: true,
   heapCapacityBytes: null,
+  managerFlags: null,
 };
 
 /** The limit in effect. */

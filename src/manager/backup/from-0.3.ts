@@ -13,6 +13,7 @@ import { decodeTask, encodeTask } from '../../cluster/codec/task-record.js';
 import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
 import type { Task } from '../../model/model.js';
+import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { withStatus } from '../../model/spec.js';
 import { NEW_HISTORY } from '../../model/stored-history.js';
 import { FIRST_VERSION } from '../../model/versions.js';
@@ -57,8 +58,11 @@ export function convertRecord(
   managers: readonly string[],
   rollouts: Rollouts = new Map(),
 ): Uint8Array {
-  if (key === codec.META_KEY)
-    return codec.encodeMeta({ ...codec.decodeMeta(value), version: FIRST_VERSION });
+  if (key === codec.META_KEY) {
+    const meta = codec.decodeMeta(value);
+    const settings = { ...DEFAULT_SETTINGS, ...meta.settings };
+    return codec.encodeMeta({ ...meta, settings, version: FIRST_VERSION });
+  }
   if (key === codec.ACCESS_KEY) {
     const access = codec.decodeAccess(value);
     const tokens = access.tokens.map((token) => convertToken(token, managers));

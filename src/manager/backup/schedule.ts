@@ -100,6 +100,7 @@ export function scheduleBackups(
         );
       }
     }
+    replica.monitor.isBackupFailing = stats.error !== null;
     if (!stopping) timer = clock.after(retryMs, next);
   };
   let running = Promise.resolve();

@@ -43,6 +43,7 @@ import type { Controller, ControllerContext, LeadershipHost } from './controller
 import { unreachable } from '../../model/invariant.js';
 import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
+import { flagsController } from './controllers/flags.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
@@ -77,6 +78,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   'task-retention': taskRetentionController,
   'node-retention': nodeRetentionController,
   'state-limit': stateLimitController,
+  flags: flagsController,
   handoff: handoffController,
   placement: ({ placement }) => placement,
 };

@@ -57,6 +57,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
   const disk = raw.disk as Partial<DiskSpace> | null;
   const optional = {
+    ...(raw.isBackupFailing === true ? { isBackupFailing: true } : null),
     ...(isFlags(raw.flags) ? { flags: raw.flags } : null),
     ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),

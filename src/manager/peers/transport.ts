@@ -61,6 +61,8 @@ export interface MachineStatus {
   readonly heapCapacityBytes?: number;
   readonly verification?: DigestReport;
   readonly flags?: ClusterFlags;
+  /** Set while its automatic backup fails. */
+  readonly isBackupFailing?: boolean;
 }
 
 /** Events from other managers. Never called from within `send`. */

@@ -24,6 +24,7 @@ export interface MachineMonitorOptions {
   readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
   readonly flags: ClusterFlags;
+  storedFlags(server: ServerId): ClusterFlags | undefined;
   managers(): readonly { readonly id: ServerId; readonly name: string }[];
   readyIndex(): number;
   snapshotTooLarge(): boolean;
@@ -44,6 +45,8 @@ export class MachineMonitor {
   writeRate = safeWriteRate(null);
   /** The bytes of tasks that they can take at once. */
   capacityBytes = Number.POSITIVE_INFINITY;
+  /** Whether the last automatic backup of this manager has failed. Set by the backup schedule. */
+  isBackupFailing = false;
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
   #firstTickAt: MonotonicTime | null = null;
@@ -63,6 +66,7 @@ export class MachineMonitor {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
       flags: this.#options.flags,
+      ...(this.isBackupFailing && { isBackupFailing: true }),
       readyIndex: this.#options.readyIndex(),
       snapshotTooLarge: this.#options.snapshotTooLarge(),
       verification: this.#options.verification(),
@@ -83,24 +87,36 @@ export class MachineMonitor {
 
   /** The flags of all members. */
   listFlags(): ManagerFlags[] {
-    const { self, flags, managers } = this.#options;
-    return managers().map(({ id, name }) => ({
-      name,
-      flags: id === self ? flags : this.machines.getFlags(id),
-    }));
+    const { self, clock, flags: own, managers, storedFlags } = this.#options;
+    return managers().map(({ id, name }) => {
+      const current = id === self ? own : this.machines.getStatus(id, clock.nowMs())?.flags;
+      // An old report comes last, because an earlier leader may have stored a newer one.
+      const flags = current ?? storedFlags(id) ?? this.machines.getFlags(id);
+      return { id, name, isRunning: current !== undefined, flags };
+    });
   }
 
   /** Whether the leader makes no backups, and this is the first running manager that can. */
   backsUpFor(leader: ServerId): boolean {
-    const { self, clock, managers } = this.#options;
-    if (this.machines.getFlags(leader)?.backupEveryMs !== 0) return false;
-    const first = managers().find(({ id }) => {
+    return (
+      this.machines.getFlags(leader)?.backupEveryMs === 0 &&
+      this.findBackupManager()?.id === this.#options.self
+    );
+  }
+
+  /** The first running manager that can make backups, or null. */
+  findBackupManager(): { id: ServerId; name: string; isFailing: boolean } | null {
+    const { clock, managers } = this.#options;
+    for (const { id, name } of managers()) {
       const status = this.machines.getStatus(id, clock.nowMs());
-      return (
-        status?.flags?.backupEveryMs && status.readyIndex > 0 && !status.verification?.hasDiverged
-      );
-    });
-    return first?.id === self;
+      if (
+        status?.flags?.backupEveryMs &&
+        status.readyIndex > 0 &&
+        !status.verification?.hasDiverged
+      )
+        return { id, name, isFailing: status.isBackupFailing === true };
+    }
+    return null;
   }
 
   /** Reports with the next tick. */

@@ -139,6 +139,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     disk: options.disk ?? (() => null),
     heapCapacityBytes: config.heapCapacityBytes,
     flags: getClusterFlags(config),
+    storedFlags: (server) => machine.state.settings.managerFlags?.[server],
     managers: () => members.managers,
     voters,
     readyIndex: host.readyIndex,

@@ -1,3 +1,4 @@
+import type { ServerId } from '../../../raft/ids.js';
 import { formatDurationFlag, type ManagerSettings, toFlag } from './config.js';
 
 /** The flags that decide what the whole cluster keeps or allows. 0 stands for an absent one. */
@@ -15,8 +16,11 @@ export type ClusterFlag = keyof ReturnType<typeof getClusterFlags>;
 export type ClusterFlags = Readonly<Partial<Record<ClusterFlag, number>>>;
 
 export interface ManagerFlags {
+  readonly id: ServerId;
   readonly name: string;
-  /** Its last report, even if it is down now. Null if it has sent none since this manager started. */
+  /** Whether it has reported within the last seconds. If not, its flags are the stored ones. */
+  readonly isRunning: boolean;
+  /** Null if it has never reported. */
   readonly flags: ClusterFlags | null;
 }
 

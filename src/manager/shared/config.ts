@@ -166,6 +166,7 @@ export const CONTROLLER_NAMES = [
   'task-retention',
   'node-retention',
   'state-limit',
+  'flags',
   'handoff',
   'placement',
 ] as const;

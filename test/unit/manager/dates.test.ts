@@ -269,7 +269,6 @@ t.test('an alert says that no two clocks agree, until they do', async (t) => {
 t.test('a shorter retention applies only when all managers have it', async (t) => {
   const { sim, dates } = await withFinished({ taskRetentionMs: DAY_MS });
   const shorten = async (manager: VirtualManager): Promise<void> => {
-    sim.crash(manager);
     const limits = { ...manager.config.limits, taskRetentionMs: 1000 };
     Object.assign(manager.config, { limits });
     await sim.wait(sim.boot(manager));
@@ -280,14 +279,20 @@ t.test('a shorter retention applies only when all managers have it', async (t) =
       ({ code }) => code === 'flagsDiffer',
     );
   const first = sim.leader;
-  for (const follower of sim.followers) await shorten(follower);
-  sim.crash(first);
+  const others = sim.followers;
+  await sim.elapse(3000);
+  // The others start again without a report from the first.
+  for (const manager of sim.managers) sim.crash(manager);
+  for (const manager of others) await shorten(manager);
   await sim.elapse(60_000);
   t.equal(await sim.codeOf(dates(sim.leader)), 'ok', 'the failover has deleted nothing');
   t.match(await differences(), [{ subject: '--task-retention', text: /: 1d/ }]);
   await shorten(first);
   t.equal(await sim.codeOf(dates(sim.leader)), 'taskNotFound');
   t.same(await differences(), []);
+  const { settings } = sim.leader.replica.state;
+  await sim.elapse(5000);
+  t.equal(sim.leader.replica.state.settings, settings, 'flags are written only when they change');
 });
 
 t.test('tasks keep their dates when the clock is set, and their delays', async (t) => {

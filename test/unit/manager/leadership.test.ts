@@ -411,6 +411,9 @@ t.test(
   'proposals that are not yet in the log are rejected as soon as leadership is lost',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3, raft: { maxUncommittedCount: 2 } });
+    // Their entry would take the place of a proposal.
+    const stored = () => Object.keys(sim.leader.replica.state.settings.managerFlags ?? {});
+    await sim.until(() => stored().length === 3, 'the flags are stored');
     const { leader } = sim;
     await sim.wait(leader.replica.read());
     for (const manager of sim.followers) sim.network.cutBoth(`m${leader.id}`, `m${manager.id}`);

@@ -1,6 +1,6 @@
 /** Operations that would stop a cluster, or leave it without backups, are refused or reported. */
 import { X509Certificate } from 'node:crypto';
-import { chownSync, mkdirSync, readdirSync } from 'node:fs';
+import { chownSync, mkdirSync, readdirSync, renameSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
 import { requireLeader } from '../../../src/manager/bootstrap/join-intent.js';
@@ -102,7 +102,8 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
   const cluster = await InProcessCluster.open(t, 3);
   const id = [1, 2, 3].find((each) => !cluster.at(each).replica.isLeader) as number;
   const backupTo = join(cluster.root, 'backups');
-  mkdirSync(backupTo);
+  mkdirSync(`${backupTo}.disk`);
+  symlinkSync(`${backupTo}.disk`, backupTo);
   await cluster.stop(id);
   await cluster.start(id, { backupEvery: '1s', backupTo });
   await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
@@ -115,4 +116,23 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
     alerts.filter(({ code }) => code === 'flagsDiffer'),
     [{ subject: '--backup-every', text: /: off/ }],
   );
+
+  const untilAlert = (at: number, pattern: RegExp) =>
+    cluster.ask(at, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+      alerts.some(({ code, text }) => code === 'backupFailing' && pattern.test(text)),
+    );
+  renameSync(`${backupTo}.disk`, `${backupTo}.gone`);
+  await untilAlert(leader, /backup of manager m\d fails/);
+  const stored = (at = leader) => cluster.at(at).replica.state.settings.managerFlags?.[id];
+  await until(() => stored()?.backupEveryMs === 1000, 'the stored flags');
+  for (const each of [1, 2, 3]) await cluster.stop(each);
+  const others = [1, 2, 3].filter((each) => each !== id);
+  await Promise.all(others.map((each) => cluster.start(each)));
+  const findLeader = () => others.find((each) => cluster.at(each).replica.leadership !== null);
+  await until(() => findLeader() !== undefined, 'a new leader');
+  const next = findLeader() as number;
+  await untilAlert(next, /No backups are made/);
+  const removal = { ...EMPTY_INPUT, params: { id: `m${id}` } };
+  await cluster.ask(next, 'removeManager', removal, () => true);
+  await until(() => stored(next) === undefined, 'the end of the stored flags');
 });

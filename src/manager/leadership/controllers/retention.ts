@@ -50,7 +50,8 @@ export function taskRetentionController({ host, startedAt }: ControllerContext):
     *reconcile(state, now) {
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;
-      const isAnyUnknown = host.flags().some(({ flags }) => flags === null);
+      // A manager that has just started may have a longer retention than its stored one.
+      const isAnyUnknown = host.flags().some(({ isRunning }) => !isRunning);
       if (isAnyUnknown && from === 1 && now.monotonic - startedAt < REPORT_TTL_MS) return;
       const maxFinishedTasks = getLimit('maxFinishedTasks');
       const taskRetentionMs = getLimit('taskRetentionMs');

@@ -84,10 +84,22 @@ const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
     createAlert('flagsDiffer', flag, text),
   );
 
-function computeBackupAlerts({ backups, config: { name } }: HandlersOptions): Alert[] {
-  const error = backups?.stats.error ?? null;
+function computeBackupAlerts({ replica, backups, config: { name } }: HandlersOptions): Alert[] {
+  if (!backups) return computeFollowerBackupAlerts(replica);
+  const { error } = backups.stats;
   if (error === null) return [];
   const text = `The automatic backup of manager ${name} fails: ${error}. Check the directory of --backup-to. Under systemd, add it to ReadWritePaths.`;
+  return [createAlert('backupFailing', name, text)];
+}
+
+/** A leader without flags for backups depends on a follower that has them. */
+function computeFollowerBackupAlerts({ monitor }: Replica): Alert[] {
+  const active = monitor.findBackupManager();
+  const name = (active ?? monitor.listFlags().find(({ flags }) => flags?.backupEveryMs))?.name;
+  if (name === undefined || active?.isFailing === false) return [];
+  const text = active
+    ? `The automatic backup of manager ${name} fails. Its log has the reason.`
+    : `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or give the others the flags for backups.`;
   return [createAlert('backupFailing', name, text)];
 }
 

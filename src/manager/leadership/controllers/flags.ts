@@ -1,0 +1,15 @@
+import { sameJson } from '../../../cluster/codec/json.js';
+import type { Controller, ControllerContext } from './controller.js';
+
+/** Stores the flags of the members, so that a later leader knows those of a manager that is down. */
+export const flagsController = ({ host }: ControllerContext): Controller => ({
+  intervalMs: 1000,
+  *reconcile({ settings }) {
+    const managers = host.flags();
+    const known = managers.flatMap(({ id, flags }) => (flags === null ? [] : [[id, flags]]));
+    // A single manager has nobody to inform.
+    const managerFlags = managers.length > 1 ? Object.fromEntries(known) : null;
+    if (!sameJson(managerFlags, settings.managerFlags))
+      yield { commands: [{ type: 'updateSettings', settings: { managerFlags } }] };
+  },
+});

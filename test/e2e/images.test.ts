@@ -107,7 +107,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     shell(data, 'rm ../owned; echo mine > index');
     t.equal(await run('site', 'cat /site/index'), 'mine\n', 'files put there by hand stay');
     shell(data, 'rm -r lib; ln -s new lib');
-    t.match(await run('site', 'true'), /lib is a link/);
+    t.equal(await run('site', 'ls /site/lib/'), 'logs\n');
     t.equal(await run('linked', 'cat /www/index', { target: '/www' }), 'page\n');
 
     const mounts = [{ source: temporary(t), target: '/site' }] as const;

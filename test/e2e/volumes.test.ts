@@ -243,12 +243,41 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   await client.waitFor(writer, LIMIT);
 
   engine.docker('create', '--name', 'plain', IMAGE);
-  engine.docker('commit', '--change', 'VOLUME /v/rows', 'plain', IMAGE);
+  engine.docker('commit', '--change', 'VOLUME /v/rows /v/rows/1/2/3', 'plain', IMAGE);
   await client.waitFor(await run('echo kept > /v/rows/a', false), LIMIT);
   t.equal(fs.readFileSync(at('w1', 'db', 'data', 'rows', 'a'), 'utf8'), 'kept\n');
-  t.match((await client.waitFor(await run('true', true), LIMIT)).result, {
-    error: /VOLUME \/v\/rows would hide a part of \/v.*not its only writer/,
+  const read = async (script: string) => {
+    const { result } = await client.waitFor(await run(script, true), LIMIT);
+    return `${result?.output ?? ''}${result?.error ?? ''}`;
+  };
+  t.match(await read('cat /v/rows/a >&2; touch /v/rows/b'), /^kept\n.*Read-only file system/);
+
+  const append = 'cat /v/rows/conf/c >> /v/rows/a; touch /v/rows/wal/w; echo shared >> /v/log';
+  await client.services.upsert('shared', {
+    image: IMAGE,
+    network: 'none',
+    command: ['sh', '-ec', `${append}; sleep 1000`],
+    volumes: [
+      { name: 'db', target: '/v', shared: true },
+      { name: 'wal', target: '/v/rows/wal' },
+    ],
+    files: [{ target: '/v/rows/conf/c', content: 'more\n' }],
+    beforeRollout: { command: ['cat', '/v/rows/a', '/v/rows/conf/c'] },
+    update: { minHealthyTime: 0 },
   });
+  await client.services.waitFor('shared', LIMIT);
+  await untilLog('w1', 'start stop task shared');
+  const rows = at('w1', 'db', 'data', 'rows');
+  t.equal(fs.readFileSync(join(rows, 'a'), 'utf8'), 'kept\nmore\n', 'a shared writer keeps it');
+  t.same(fs.readdirSync(at('w1', 'wal', 'data')), ['w']);
+  const sources = engine.docker('inspect', '-f', '{{json .Mounts}}', engine.docker('ps', '-q'));
+  t.notMatch(sources, /db\/data\//, 'no source is a path that a task can change');
+
+  fs.renameSync(rows, `${rows}.old`);
+  t.equal(await read('ls /v'), 'log\nrows.old\n', 'a reader needs no directory at the VOLUME');
+  fs.symlinkSync(at('w1', 'wal', 'data'), rows);
+  t.match(await read('cat /v/rows/w'), /No such file/, 'a link does not lead to the node');
+  await client.services.delete('shared');
 });
 
 t.test(

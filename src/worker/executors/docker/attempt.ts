@@ -41,6 +41,7 @@ import {
 } from './networks.js';
 import { findOtherWriter, identifyMounts, refuseOtherWriter, WRITES_LABEL } from './writers.js';
 import { prepareMounts } from './image-mounts.js';
+import { type LateMounts, withLateMounts } from './late-mounts.js';
 import { createMountPoints } from './mount-points.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
@@ -135,6 +136,7 @@ export class ContainerAttempt implements RunningAttempt {
   /** The container, if it was not seen to end after SIGKILL. */
   #survivorId: string | null = null;
   #resultVariables: Record<string, string> = {};
+  #lateMounts: LateMounts | null = null;
   #pulled = false;
   #logConfig: object = LOG_CONFIG;
   #isGuarded = false;
@@ -351,13 +353,14 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   async #createMountPoints(id: string): Promise<void> {
-    if (!this.#isBeforeRollout) return;
+    // Podman cannot copy files into a late mount.
+    if (!this.#isBeforeRollout && this.#lateMounts === null) return;
     const { docker, volumes } = this.#context;
     const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles];
-    for (const volume of volumes)
-      await createMountPoints(docker, volume, mounts, async () => {
+    for (const volume of volumes.filter(({ readOnly }) => !readOnly || this.#isBeforeRollout))
+      await createMountPoints(docker, volume, mounts, async (moved) => {
         const { Image, Config } = await docker.inspect(id);
-        return this.#createHelper(Image, Config.User ?? '', volume);
+        return this.#createHelper(Image, Config.User ?? '', moved);
       });
   }
 
@@ -382,7 +385,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #withImageMounts(run: ContainerRun): Promise<ContainerRun> {
     if (this.#assignment.preflight) return run;
     const { image, user, mounts = [] } = run;
-    const added = await prepareMounts({
+    const { added, late } = await prepareMounts({
       ...this.#context,
       image,
       mounts,
@@ -390,6 +393,7 @@ export class ContainerAttempt implements RunningAttempt {
       isBeforeRollout: this.#isBeforeRollout,
       createHelper: (mount) => this.#createHelper(image, user ?? '', mount),
     });
+    this.#lateMounts = late;
     return { ...run, mounts: [...mounts, ...added] };
   }
 
@@ -619,11 +623,11 @@ export class ContainerAttempt implements RunningAttempt {
           cpuMillis === 0
             ? 0
             : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
-        Mounts: [
+        Mounts: withLateMounts(this.#lateMounts, [
           ...(run.mounts ?? []),
           ...this.#context.volumes,
           ...this.#volumeFiles.map((file) => ({ ...file, readOnly: true })),
-        ].map(({ source, target, readOnly }) => ({
+        ]).map(({ source, target, readOnly }) => ({
           Type: 'bind',
           Source: source,
           Target: target,

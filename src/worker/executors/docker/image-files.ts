@@ -21,7 +21,7 @@ export interface Owner {
 }
 
 /** No VOLUME of the image covers a part of a mount at this path. */
-const HELPER_TARGET = '/.quorate-mount';
+export const HELPER_TARGET = '/.quorate-mount';
 /** A device file would be usable by the programs of the node. So would setuid, which is dropped. */
 const COPIED_TYPES = ['file', 'directory', 'symlink', 'link'];
 

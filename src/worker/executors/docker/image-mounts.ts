@@ -9,6 +9,7 @@ import { hasOwner, setOwnerOnce } from '../../resources/volume-store.js';
 import type { UserIds } from '../../resources/attempt-resources.js';
 import { DockerApiError } from './client.js';
 import { copyImageFiles, type ImageSource } from './image-files.js';
+import { type LateMounts, prepareLateMounts } from './late-mounts.js';
 import { type ContainerPolicy, PolicyError } from './policy.js';
 
 export interface ImageMountOptions extends ImageSource {
@@ -22,12 +23,15 @@ export interface ImageMountOptions extends ImageSource {
 }
 
 /**
- * Fills new volumes from the image. Returns a further mount for each VOLUME that lies below a volume
- * or mount, where the engine would else put a temporary one. Throws PolicyError, and engine errors.
+ * Fills new volumes from the image. A VOLUME below a volume or mount would hide a part of it, so it
+ * gets that part as an `added` mount, or the volume is mounted `late`, over it. Throws PolicyError,
+ * and engine errors.
  */
-export async function prepareMounts(options: ImageMountOptions): Promise<Mount[]> {
+export async function prepareMounts(
+  options: ImageMountOptions,
+): Promise<{ readonly added: Mount[]; readonly late: LateMounts | null }> {
   const { docker, image, volumes, mounts, policy, isBeforeRollout } = options;
-  if (volumes.length + mounts.length === 0) return [];
+  if (volumes.length + mounts.length === 0) return { added: [], late: null };
   const { Id, Config } = await docker.inspectImage(image);
   if (Id === undefined) throw new DockerApiError(404, `no such image: ${image}`);
   const fills = (mount: Mount) => !mount.readOnly || (isBeforeRollout && volumes.includes(mount));
@@ -41,43 +45,56 @@ export async function prepareMounts(options: ImageMountOptions): Promise<Mount[]
   const innermostFirst = [...volumes, ...mounts].sort((a, b) => b.target.length - a.target.length);
   const paths = Object.keys(Config?.Volumes ?? {}).map((path) => posix.resolve('/', path));
   const added: Mount[] = [];
+  const covering: Mount[] = [];
   for (const target of new Set(paths.sort())) {
     const outer = innermostFirst.find((each) => isWithin(target, each.target));
     const name = outer && posix.relative(outer.target, target);
     if (!outer || !name) continue;
+    const isVolume = volumes.includes(outer);
+    if (fills(outer) && (await inspectPath(outer, name, null)) !== 'unsafe')
+      await inTurn(outer.source, () => fill(options, outer, target));
     // The engine follows links in a source. So unless tasks may mount anything, nobody else may be
     // able to swap this directory for one. For a mount, the worker's operator has accepted that risk.
-    const isGuarded = policy.mounts !== null && volumes.includes(outer);
-    const check = () => checkPath(outer, name, isGuarded ? options.execUser : null);
-    await check();
-    if (fills(outer)) await inTurn(outer.source, () => fill(options, outer, target));
-    if (isGuarded && isBeforeRollout) continue;
-    if (isGuarded && (outer.readOnly || outer.shared))
-      throw refuse(outer, name, 'this container is not its only writer');
-    if (await check()) added.push({ ...outer, source: join(outer.source, name), target });
+    const isGuarded = policy.mounts !== null && isVolume;
+    const found =
+      isGuarded && (outer.readOnly || outer.shared)
+        ? 'unsafe'
+        : await inspectPath(outer, name, isGuarded ? options.execUser : null);
+    if (found === 'directory') added.push({ ...outer, source: join(outer.source, name), target });
+    else if (isVolume) covering.push(outer);
+    else if (found === 'unsafe')
+      throw new PolicyError(
+        'mountNotAllowed',
+        `the image's VOLUME ${target} would hide a part of ${outer.target}, and cannot be kept there because its path has a link, a file or an unreadable directory: choose another target, or add a mount with exactly that one`,
+      );
   }
-  return added;
+  if (covering[0] === undefined) return { added, late: null };
+  // The mounts above such a volume come late too, or the engine would create the VOLUME in them.
+  const targets = innermostFirst
+    .map(({ target }) => target)
+    .filter((target) => covering.some((volume) => isWithin(volume.target, target)));
+  return { added, late: await prepareLateMounts(covering[0], targets, paths) };
 }
 
-const refuse = ({ target }: Mount, name: string, reason: string): PolicyError =>
-  new PolicyError(
-    'mountNotAllowed',
-    `the image's VOLUME ${posix.join(target, name)} would hide a part of ${target}, and cannot be kept there because ${reason}: choose another target, or add a volume with exactly that one`,
-  );
-
-/** Whether the subdirectory exists. Throws if its path has a link, or `user` could put one there. */
-async function checkPath(mount: Mount, name: string, user: UserIds | null): Promise<boolean> {
+/** A path is unsafe if a part is not known to be a directory, or `user` could replace one. */
+async function inspectPath(
+  mount: Mount,
+  name: string,
+  user: UserIds | null,
+): Promise<'directory' | 'missing' | 'unsafe'> {
   let path = mount.source;
   for (const part of name.split('/')) {
     const { uid, gid, mode } = await lstat(`${path}/`);
     if (user && (uid === user.uid || mode & (user.groups.includes(gid) ? 0o020 : 0o002)))
-      throw refuse(mount, name, 'the programs of this node can write above it');
+      return 'unsafe';
     path = join(path, part);
-    const stats = await lstat(path).catch(ignore('ENOENT'));
-    if (stats === null) return false;
-    if (!stats.isDirectory()) throw refuse(mount, name, `${part} is a link or a file`);
+    const found = await lstat(path).then(
+      (stats) => (stats.isDirectory() ? 'directory' : 'unsafe'),
+      ({ code }: NodeJS.ErrnoException) => (code === 'ENOENT' ? 'missing' : 'unsafe'),
+    );
+    if (found !== 'directory') return found;
   }
-  return true;
+  return 'directory';
 }
 
 /**

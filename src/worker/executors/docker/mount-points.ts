@@ -3,6 +3,7 @@ import { join, relative } from 'node:path';
 import { isWithin } from '../../../cluster/queries/services.js';
 import type { Mount } from '../../../model/model.js';
 import type { DockerClient } from './client.js';
+import { HELPER_TARGET } from './image-files.js';
 import { findUser } from './results-archive.js';
 import { createParents } from './volume-files.js';
 
@@ -15,8 +16,9 @@ export async function createMountPoints(
   docker: DockerClient,
   volume: Mount,
   mounts: readonly Pick<Mount, 'source' | 'target'>[],
-  createWriter: () => Promise<string>,
+  createWriter: (volume: Mount) => Promise<string>,
 ): Promise<void> {
+  const moved = { ...volume, target: HELPER_TARGET };
   for (const { source, target } of mounts) {
     if (!isWithin(target, volume.target)) continue;
     const name = relative(volume.target, target);
@@ -26,14 +28,14 @@ export async function createMountPoints(
     );
     if (code !== 'ENOENT') continue;
     const type = (await stat(source)).isDirectory() ? 'directory' : 'file';
-    const id = await createWriter();
+    const id = await createWriter(moved);
     try {
-      await createParents(docker, id, [{ target, volume }]);
+      await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: moved }]);
       const { default: tar } = await import('tar-stream');
       const archive = tar.pack();
       archive.entry({ name, type, ...(await findUser(docker, id)) }, '');
       archive.finalize();
-      await docker.extract(id, archive, volume.target);
+      await docker.extract(id, archive, HELPER_TARGET);
     } finally {
       await docker.remove(id);
     }

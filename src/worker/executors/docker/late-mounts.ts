@@ -1,0 +1,52 @@
+/*
+ * Mounts a volume over the VOLUME of an image (docs/decisions/services.md#volumes-and-images).
+ * Engines mount in the order of the depth of the targets, so a VOLUME hides a part of the volume
+ * above it. A longer path to the same target, through a link, reverses that order.
+ */
+import { chmod, mkdir, symlink } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { isWithin } from '../../../cluster/queries/services.js';
+import type { Mount } from '../../../model/model.js';
+
+const LINKS_TARGET = '/.quorate-links';
+/** In the container, this is a path of depth 2 to the root directory. */
+const ROOT_LINK = `${LINKS_TARGET}/root`;
+
+export interface LateMounts {
+  /** Whatever is mounted at or below these paths comes after each VOLUME. */
+  readonly targets: readonly string[];
+  /** A path to the container's root directory that is at least as deep as any VOLUME. */
+  readonly prefix: string;
+  /** The directory with the link. */
+  readonly links: Mount;
+}
+
+/** Creates the link in the worker's directory of volumes, where no task can change it. */
+export async function prepareLateMounts(
+  volume: Mount,
+  targets: readonly string[],
+  imageVolumes: readonly string[],
+): Promise<LateMounts> {
+  const source = join(volume.source, '..', '..', '.links');
+  await mkdir(source, { recursive: true });
+  await chmod(source, 0o755);
+  // Unlike a link to `/`, it leads nowhere on the node, where a backup might follow it.
+  await symlink(`${LINKS_TARGET}/..`, join(source, 'root')).catch(
+    (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'EEXIST') throw error;
+    },
+  );
+  const depth = Math.max(...imageVolumes.map((path) => path.split('/').length - 1));
+  const prefix = ROOT_LINK.repeat(Math.ceil(depth / 2));
+  return { targets, prefix, links: { source, target: LINKS_TARGET, readOnly: true } };
+}
+
+/** Returns all mounts of a container as the engine must get them. */
+export function withLateMounts(late: LateMounts | null, mounts: Mount[]): Mount[] {
+  if (late === null) return mounts;
+  const redirect = (mount: Mount): Mount =>
+    late.targets.some((target) => isWithin(mount.target, target))
+      ? { ...mount, target: late.prefix + posix.resolve(mount.target) }
+      : mount;
+  return [late.links, ...mounts.map(redirect)];
+}

@@ -18,6 +18,7 @@ import type { Task, TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import { ClassFeed } from './class-feed.js';
 import { type Bucket, type ClassIndex, parkedAt } from './class-index.js';
+import type { FirstWriter, FirstWriters } from './first-writers.js';
 import type { InFlight } from './in-flight.js';
 import type { WaitingTask } from './new-tasks.js';
 import type { IndexedNode } from './node-group.js';
@@ -39,6 +40,7 @@ export interface PassContext {
   readonly nodes: NodeIndex;
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
+  readonly firstWriters: FirstWriters;
   /**
    * Tasks that exclude every node on which their class fits, each with the NodeIndex.clock at which
    * that was found.
@@ -73,6 +75,8 @@ export class Pass {
   readonly #kept = new Set<Reservation>();
   /** The tasks that this pass has placed on nodes that are outliers for them. */
   readonly #onOutliers = new Map<NodeEntry, TaskSpec[]>();
+  /** The first writers that this pass has yet to look at, or null if there were none. */
+  #writers: Set<SchedulingClass> | null = null;
   #reserving = 0;
   /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
   #isOutdated = false;
@@ -91,6 +95,11 @@ export class Pass {
     const order = this.#order;
     order.addFreed();
     order.addArrivals(arrivals);
+    const { waiting } = this.#context.firstWriters;
+    if (waiting.size > 0) {
+      this.#writers = new Set(waiting.keys());
+      for (const each of this.#writers) if (each.placeable > 0) order.add(each);
+    }
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
       // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
@@ -139,11 +148,13 @@ export class Pass {
    * Sets one start aside for a reservation that is ahead of this task, because using up the
    * holder's limits would end its reservation. Returns whether that has changed the order.
    */
-  #keepStart({ task, requirements }: NextTask): boolean {
+  #keepStart({ task, requirements, schedulingClass }: NextTask): boolean {
     const { reservations } = this.#context;
     if (reservations.all.length === 0 || !this.#order.isLimited(schedulingQueueOf(task)))
       return false;
-    if (reservations.findOwn(task, requirements) !== undefined) return false;
+    const writer = schedulingClass && this.#context.firstWriters.waiting.get(schedulingClass);
+    if (reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined)
+      return false;
     for (const each of reservations.findAhead(task)) {
       if (this.#kept.has(each)) continue;
       if (this.#findNode(each.spec, this.#queryOf(each.requirements, null)) !== null) continue;
@@ -157,6 +168,12 @@ export class Pass {
   #decide(next: NextTask): void {
     const { task, requirements, schedulingClass } = next;
     const { state, nodes, classes, reservations, parkedTasks } = this.#context;
+    if (
+      schedulingClass &&
+      this.#writers?.has(schedulingClass) &&
+      this.#giveTurn(task, schedulingClass)
+    )
+      return;
     const ofClass = this.#queryOf(requirements, schedulingClass);
     let query = ofClass;
     let found: IndexedNode | null = null;
@@ -213,6 +230,38 @@ export class Pass {
     }
   }
 
+  /**
+   * Keeps the room that a job would get now if its volumes existed. Returns false if there is none,
+   * so that its class must be parked.
+   */
+  #giveTurn(task: TaskSpec, writer: SchedulingClass): boolean {
+    const { nodes, reservations, firstWriters } = this.#context;
+    if (!firstWriters.turns.has(writer)) {
+      const { requirements, nodes: allowed } = firstWriters.waiting.get(writer) as FirstWriter;
+      const accepts = (node: NodeEntry): boolean => firstWriters.waitsFor(writer, node);
+      const query = { scope: nodes.scopeOf(requirements), requirements, since: 0, accepts };
+      const found = this.#findNode(task, query);
+      if (found === null) return !this.#reserve(task, query, accepts);
+      const fits = (node: NodeEntry): boolean => {
+        const indexed = nodes.get(node);
+        return indexed === found || (indexed?.isReserved === false && nodes.fits(indexed, query));
+      };
+      const node = firstWriters.choose(writer, [...allowed].filter(fits));
+      const indexed = nodes.get(node) as IndexedNode;
+      nodes.allocate(indexed, requirements);
+      reservations.nodeChanged(indexed);
+      const own = reservations.findOwn(task, requirements);
+      if (own !== undefined) {
+        reservations.release(own);
+        this.#isOutdated = true;
+      }
+    }
+    this.#writers?.delete(writer);
+    // It counts towards the limits and the share of its queue until it starts.
+    this.#order.take();
+    return true;
+  }
+
   /** Skips a task, because a later one of its class may have a short enough timeout. */
   #skipToBackfill(): void {
     this.#context.reservations.backfillSkips++;
@@ -263,7 +312,7 @@ export class Pass {
   }
 
   /** Reserves a node if the task needs one. Returns false if other tasks must be decided first. */
-  #reserve(spec: TaskSpec, query: NodeQuery): boolean {
+  #reserve(spec: TaskSpec, query: NodeQuery, accepts: NodeQuery['accepts'] = null): boolean {
     const { reservations } = this.#context;
     const { requirements } = query;
     if (
@@ -277,7 +326,7 @@ export class Pass {
     if (indexed === null) return true;
     // A sleeping class may be ahead of this one.
     if (this.#includeAllFor(indexed)) return false;
-    if (reservations.reserve(spec, requirements, indexed)) this.#isOutdated = true;
+    if (reservations.reserve(spec, requirements, indexed, accepts)) this.#isOutdated = true;
     return true;
   }
 

@@ -41,6 +41,8 @@ export interface Reservation {
   readonly spec: TaskSpec;
   readonly requirements: Requirements;
   readonly classKey: string;
+  /** Whether the holder may still use a node, beyond what its requirements say. */
+  readonly accepts: NodeQuery['accepts'];
   readonly reservedAt: ClusterTime;
   /** InFlight.added when it was made: the holder may be in a batch that is not applied yet. */
   readonly batch: number;
@@ -196,7 +198,12 @@ export class Reservations {
   }
 
   /** Reserves a node from `choose`. Returns whether that displaced a lower priority. */
-  reserve(spec: TaskSpec, requirements: Requirements, indexed: IndexedNode): boolean {
+  reserve(
+    spec: TaskSpec,
+    requirements: Requirements,
+    indexed: IndexedNode,
+    accepts: NodeQuery['accepts'] = null,
+  ): boolean {
     const displaced = this.all.filter(
       (each) => each.indexed === indexed || this.#waitsFor(each.requirements, indexed),
     );
@@ -208,6 +215,7 @@ export class Reservations {
       spec: specOf(spec),
       requirements,
       classKey: requirementsKey(requirements),
+      accepts,
       reservedAt: this.#nowMs,
       batch: this.#inFlight.added,
       indexed,
@@ -262,7 +270,8 @@ export class Reservations {
     return canPlace(node, requirements, { ...load, used, usedDevices });
   }
 
-  #isValid({ spec, requirements, batch }: Reservation, indexed: IndexedNode): boolean {
+  #isValid({ spec, requirements, batch, accepts }: Reservation, indexed: IndexedNode): boolean {
+    if (accepts?.(indexed.node) === false) return false;
     if (this.#nodes.get(indexed.node) !== indexed || !this.#waitsFor(requirements, indexed))
       return false;
     const task = this.#state.tasks.get(spec.id);

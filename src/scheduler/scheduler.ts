@@ -6,6 +6,7 @@ import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { ClassIndex } from './class-index.js';
+import { FirstWriters } from './first-writers.js';
 import { InFlight } from './in-flight.js';
 import type { WaitingTask } from './new-tasks.js';
 import { SLOTS } from './node-group.js';
@@ -40,6 +41,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
   readonly offers: Offers;
+  readonly firstWriters = new FirstWriters((node) => this.reopen(node));
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
   readonly excluding = new Set<SchedulingClass>();
   exclusionsChangedAt = 0;
@@ -110,6 +112,7 @@ export class Scheduler implements PlacementObserver, PassContext {
 
   /** Whether any node could run a task of the class once it is empty, as of the last pass. */
   isFeasible(schedulingClass: SchedulingClass): boolean {
+    if (this.firstWriters.waiting.has(schedulingClass)) return true;
     const { nodes } = this;
     const known = this.classes.get(schedulingClass);
     if (known === undefined)
@@ -151,6 +154,8 @@ export class Scheduler implements PlacementObserver, PassContext {
       for (const node of this.#offered) this.#changedNodes.add(node);
       this.#offered.clear();
     }
+    const hasWriters = this.firstWriters.waiting.size > 0;
+    if (hasWriters) this.firstWriters.deleteReady();
     // Placing before everything is read would ignore priorities.
     if (!this.#readNodes(nowMs, opened)) return [];
     this.#reviewExclusions(nowMs, opened);
@@ -162,7 +167,8 @@ export class Scheduler implements PlacementObserver, PassContext {
     const arrivals = this.inFlight.arrivals();
     // PERF: most passes of a full cluster end here.
     const mayStart =
-      arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot));
+      hasWriters ||
+      (arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot)));
     if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
     const order = new TaskOrder(state, this.inFlight, nowMs);
     if (!new Pass(this, order, pairs).run(maxPairs, arrivals)) this.hasMore = true;
@@ -195,7 +201,7 @@ export class Scheduler implements PlacementObserver, PassContext {
         pairs.some((pair) => pair.node === node);
       if (isQuarantined) this.#quarantined.add(node);
       else this.#quarantined.delete(node);
-      const load = this.inFlight.usedBy(node);
+      const load = this.firstWriters.withKeptRoom(node, this.inFlight.usedBy(node));
       const isOffered = this.offers.update(node, load, nowMs);
       if (isOffered) this.#offered.add(node);
       const isClosed = isQuarantined || isOffered || !this.isConnected(node.id);

@@ -1,7 +1,7 @@
 import { findEligibleNodes, getInstanceLoad } from '../cluster/queries/services.js';
-import { findCopy, hasForeign } from '../cluster/queries/volumes.js';
-import type { NodeLoad, Requirements } from '../cluster/state/entries.js';
-import { addUsage, canEverFit, canPlace } from '../cluster/state/fit.js';
+import { findCopy, hasForeign, mounts } from '../cluster/queries/volumes.js';
+import type { NodeLoad, Requirements, SchedulingClass } from '../cluster/state/entries.js';
+import { addUsage, canPlace } from '../cluster/state/fit.js';
 import { sumInstances } from '../cluster/state/kept-room.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { CommandOf } from '../model/command.js';
@@ -10,13 +10,15 @@ import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../model/model.js';
 import { isLow, type NodeUsage } from '../model/node-usage.js';
 import { inScope } from '../model/scope.js';
 import { getDataNodeIds, getVersion, type Service, toInstanceSpec } from '../model/service.js';
-import { MAX_VOLUMES, volumesOf } from '../model/volume.js';
+import { MAX_VOLUMES, type Volume, volumesOf } from '../model/volume.js';
+import type { FirstWriters } from './first-writers.js';
 import { NO_CHANGE } from './services/reconcile.js';
 import type { ServiceContext } from './services/spread.js';
 import { createSpec, withOptions } from '../model/spec.js';
 
 type Context = Pick<ServiceContext, 'state' | 'nowMs' | 'isConnected'> & {
   readonly usage: ReadonlyMap<NodeId, NodeUsage>;
+  readonly firstWriters: FirstWriters;
 };
 
 /** A volume that its worker has not created by then is tried on another node. */
@@ -33,52 +35,103 @@ interface Demand {
 }
 
 /**
- * Chooses the node for the new volumes of one writer. A task is placed only when its volumes exist,
+ * Chooses the node for new volumes, or lets the scheduler choose it for a job.
+ * A task is placed only when its volumes exist,
  * so a creation that fails has cost no data. `pass` counts the calls, so that writers take turns.
  */
 export function planVolumes(context: Context, pass: number): VolumeCommand[] {
-  const { state, nowMs } = context;
+  const { state, firstWriters } = context;
+  const demands = state.settings.autoCreateVolumes ? listDemands(state) : [];
+  const open = demands.filter(({ needed }) => listNew(context, needed).length > 0);
+  const commands = planTurns(context, demands);
+  if (commands.length > 0) return commands;
+  for (const demand of selectDemands(firstWriters, open, pass)) {
+    const { needed, service } = demand;
+    const writer = needed as SchedulingClass;
+    // No more volumes could be created, and each writer costs the scheduler time in every pass.
+    const { waiting } = firstWriters;
+    if (service === undefined && waiting.size >= MAX_VOLUMES && !waiting.has(writer)) continue;
+    const names = listNew(context, needed);
+    const nodes = rankNodes(context, demand, names, demands);
+    if (service !== undefined) commands.push(...planService(state, needed, service, names, nodes));
+    else if (nodes.length > 1)
+      firstWriters.waiting.set(writer, {
+        requirements: withoutVolumes(needed),
+        nodes: new Set(nodes),
+      });
+    else {
+      firstWriters.delete(writer);
+      const [only] = nodes;
+      if (only && context.isConnected(only.id)) commands.push(...toCreate(names, only.id));
+    }
+    if (commands.length > 0) break;
+  }
+  return commands;
+}
+
+/** The demands whose turn it is, and the oldest jobs that the scheduler does not know yet. */
+function selectDemands({ waiting }: FirstWriters, open: readonly Demand[], pass: number) {
+  const start = (pass * MAX_DEMANDS_PER_PASS) % open.length;
+  const rotated = [...open.slice(start), ...open.slice(0, start)];
+  const unknown = open.filter(
+    ({ needed, service }) => !service && !waiting.has(needed as SchedulingClass),
+  );
+  return new Set([rotated, unknown].flatMap((each) => each.slice(0, MAX_DEMANDS_PER_PASS)));
+}
+
+/** The volumes that a writer must create, also after a worker has failed to. */
+function listNew({ state, nowMs }: Context, { options }: Requirements): string[] {
   const { byName } = state.volumes;
-  if (!state.settings.autoCreateVolumes) return [];
   const isNew = (name: string): boolean => {
     const volume = byName.get(name);
     if (volume === undefined) return byName.size < MAX_VOLUMES;
-    const isLate = nowMs - volume.createdAt >= CREATE_TIMEOUT_MS;
-    return volume.state === 'creating' && !volume.isPinned && isLate;
+    return isCreating(volume) && nowMs - volume.createdAt >= CREATE_TIMEOUT_MS;
   };
-  const getNew = ({ needed }: Demand): string[] =>
-    needed.options.volumes.flatMap(({ name, readOnly }) => (!readOnly && isNew(name) ? name : []));
-  const demands = listDemands(state);
-  const open = demands.filter((demand) => getNew(demand).length > 0);
-  for (let turn = 0; turn < Math.min(open.length, MAX_DEMANDS_PER_PASS); turn++) {
-    const demand = open[(pass * MAX_DEMANDS_PER_PASS + turn) % open.length] as Demand;
-    const names = getNew(demand);
-    const commands = planWriter(state, demand, names, rankNodes(context, demand, names, demands));
-    if (commands.length > 0) return commands;
+  return options.volumes.flatMap(({ name, readOnly }) => (!readOnly && isNew(name) ? name : []));
+}
+
+const isCreating = ({ state, isPinned }: Volume): boolean => state === 'creating' && !isPinned;
+
+const toCreate = (names: readonly string[], nodeId: NodeId): VolumeCommand[] =>
+  names.map((id) => ({ type: 'createVolume', id, nodeId, isPinned: false }));
+
+/** Creates the volumes of the jobs that have had their turn, and forgets those that wait no more. */
+function planTurns(context: Context, demands: readonly Demand[]): VolumeCommand[] {
+  const { state, firstWriters } = context;
+  const commands: VolumeCommand[] = [];
+  for (const needed of firstWriters.waiting.keys()) {
+    const node = firstWriters.turns.get(needed);
+    const names = listNew(context, needed);
+    const isUnderWay = needed.options.volumes.some(({ name }) => {
+      const volume = state.volumes.byName.get(name);
+      return volume !== undefined && isCreating(volume) && volume.nodeId === node?.id;
+    });
+    const isDue = needed.placeable > 0 && state.settings.autoCreateVolumes;
+    if (!isDue || (names.length === 0 && !isUnderWay)) firstWriters.delete(needed);
+    else if (node !== undefined && names.length > 0 && commands.length < MAX_DEMANDS_PER_PASS) {
+      // Another class may name the same volume.
+      if (commands.some(({ id }) => mounts(needed.options, id))) continue;
+      if (rankNodes(context, { needed }, names, demands).includes(node))
+        commands.push(...toCreate(names, node.id));
+      else firstWriters.delete(needed);
+    }
   }
-  return [];
+  return commands;
 }
 
 /** A volume binds its writer. So with a choice of nodes, it waits for the first that has room. */
-function planWriter(
+function planService(
   state: ClusterState,
-  { needed, service }: Demand,
+  needed: Requirements,
+  service: Service,
   names: readonly string[],
   nodes: readonly NodeEntry[],
 ): VolumeCommand[] {
   const [node] = nodes;
   if (node === undefined) return [];
   const nodeId = node.id;
-  const create = names.map(
-    (id) => ({ type: 'createVolume', id, nodeId, isPinned: false }) as const,
-  );
+  const create = toCreate(names, nodeId);
   const isDecided = nodes.length === 1 || hasRoom(state, node, withoutVolumes(needed), service);
-  if (service === undefined) {
-    // A job competes with other jobs only once its volume exists, and they would take all room.
-    const isContested = (each: NodeEntry): boolean =>
-      [...state.queues.active].some((other) => other.placeable > 0 && canEverFit(each, other));
-    return isDecided || nodes.every(isContested) ? create : [];
-  }
   const { id, revision, replicas, places = [] } = service;
   const change = { ...NO_CHANGE, newPlaces: [nodeId] };
   const place = { type: 'reconcileService', id, revision, change } as const;
@@ -161,8 +214,9 @@ function rankNodes(
   const getDisk = ({ id }: NodeEntry) => usage.get(id)?.disks.volumes;
   const roomy = nodes.filter((node) => !isLow(getDisk(node)));
   const free = (node: NodeEntry): number => (roomy.length > 0 ? 0 : (getDisk(node)?.freeMiB ?? 0));
+  // A worker registers again for each new volume, so the nodes of a job must outlast that.
   return (roomy.length > 0 ? roomy : nodes)
-    .filter(({ id }) => isConnected(id))
+    .filter(({ id }) => service === undefined || isConnected(id))
     .sort(
       (a, b) =>
         free(b) - free(a) || rank(a) - rank(b) || count(a) - count(b) || a.session - b.session,

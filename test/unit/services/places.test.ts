@@ -340,3 +340,62 @@ t.test('the new volume of a job is created on the node that has room first', asy
     t.match(await c.call('getTask', { params: { id: 'writer' } }), { state: 'running', nodeId });
   }
 });
+
+const getTask = (c: ServiceCluster, id: string) => c.call('getTask', { params: { id } });
+
+/** Two full nodes, and a backlog of two jobs before the writer and six behind it. */
+async function openWithWriter(slots: number, options: object = {}) {
+  const c = await ServiceCluster.open(['a', 'a'], slots);
+  for (let index = 0; index < 2 * slots + 8; index++) {
+    if (index === 2 * slots + 2)
+      await submit(c, 'writer', { volumes: [{ name: 'db' }], ...options });
+    await submit(c, `job-${index}`);
+  }
+  await c.elapse(1000);
+  return c;
+}
+
+t.test('in a backlog, a job with a new volume gets its turn on any node', async (t) => {
+  for (const slots of [1, 2])
+    for (const [first, nodeId] of [
+      ['w1', 'w2'],
+      ['w2', 'w1'],
+    ]) {
+      const c = await openWithWriter(slots, { resources: { slots } });
+      await endJob(c, first);
+      await endJob(c, first);
+      t.equal(c.state.volumes.byName.size, 0, 'older jobs go first');
+      t.same((await c.call('getOverview')).alerts, []);
+      for (let ended = 0; ended < slots; ended++) await endJob(c, nodeId);
+      await c.elapse(500);
+      t.match(await getTask(c, 'writer'), { state: 'running', nodeId }, `${slots} slots`);
+    }
+});
+
+t.test('one free slot binds one of many new volumes', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a'], 1);
+  for (let index = 0; index < 40; index++)
+    await submit(c, `job-${index}`, { volumes: [{ name: `v${index}` }] });
+  await c.elapse(1000);
+  for (let index = 2; index < 6; index++) {
+    await endJob(c, 'w2');
+    await c.elapse(500);
+    t.same([listJobs(c, 'w2'), c.state.volumes.byName.size], [[`job-${index}`], index + 1]);
+  }
+});
+
+t.test('a node that does not create the volume keeps no room for ever', async (t) => {
+  for (const isCancelled of [true, false]) {
+    const c = await openWithWriter(1);
+    await endJob(c);
+    await endJob(c);
+    c.brokenNodeId = 'w1';
+    await endJob(c);
+    t.match(await getTask(c, 'job-4'), { state: 'pending', nodeId: null });
+    if (isCancelled) await c.call('cancelTask', { params: { id: 'writer' }, body: {} });
+    await c.elapse(isCancelled ? 500 : 11_000);
+    t.match(await getTask(c, 'job-4'), { attempts: [{ nodeId: 'w1' }] });
+    await endJob(c, 'w2');
+    t.match(await getTask(c, 'writer'), { state: isCancelled ? 'cancelled' : 'running' });
+  }
+});

@@ -3,25 +3,36 @@ import { type Alert, createAlert } from '../../../model/alert.js';
 import { isLow } from '../../../model/node-usage.js';
 import { planVolumes } from '../../../scheduler/volumes.js';
 import type { Controller, ControllerContext } from './controller.js';
+import type { PlacementController } from './placement.js';
 
 const MAX_DISK_ALERTS = 5;
 
 /** Chooses the nodes of the volumes that services and tasks name for the first time. */
-export function volumeController({ watches, usage, host }: ControllerContext): Controller {
+export function volumeController({
+  watches,
+  usage,
+  host,
+  placement,
+}: ControllerContext & { readonly placement: PlacementController }): Controller {
+  const { firstWriters } = placement.scheduler;
   let pass = 0;
   return {
     intervalMs: 100,
+    idleMs: () => (firstWriters.turns.size > 0 ? 0 : Number.POSITIVE_INFINITY),
     alerts: () => computeDiskAlerts(host.state, usage),
     *reconcile(state, now) {
+      const hadWriters = firstWriters.waiting.size > 0;
       const commands = planVolumes(
         {
           state,
           usage,
+          firstWriters,
           nowMs: now.cluster,
           isConnected: (nodeId) => watches.get(nodeId) !== undefined,
         },
         pass++,
       );
+      if (hadWriters || firstWriters.waiting.size > 0) placement.wake();
       if (commands.length > 0) yield { commands };
     },
   };

@@ -181,7 +181,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   volumeConflict: [
     'api',
-    'The volume is in use, has another writer, or is on another node; or there are too many volumes',
+    'The volume is in use, has another writer, or is on another node; a mount has another writer; or there are too many volumes',
     'The message says which, and what to do',
   ],
   rolloutFailed: [

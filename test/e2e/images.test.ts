@@ -117,12 +117,36 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     t.equal(readFileSync(join(mounts[0].source, 'lib/db/rows'), 'utf8'), 'seed\nrow\n');
   });
 
-  await t.test('a task cannot write to the mount of a service', async (t) => {
+  await t.test('only a stored or shared task writes to the mount of a service', async (t) => {
     const mount = { source: temporary(t), target: '/data' };
+    const command = ['touch', '/data/stored'];
+    const run = {
+      type: 'container' as const,
+      image: IMAGE,
+      network: 'none',
+      command,
+      mounts: [mount],
+    };
+    await client.queues.pause('later');
+    const { id } = await client.submit({ run, queue: 'later' });
     await client.services.upsert('owner', { ...idle, image: IMAGE, mounts: [mount] });
     await client.services.waitFor('owner', LIMIT);
-    t.match(await runScript(IMAGE, 'echo > /data/x', { mounts: [mount] }), /has a single writer/);
-    t.equal(await runScript(IMAGE, 'ls /data', { mounts: [{ ...mount, readOnly: true }] }), '');
+    await t.rejects(client.submit({ run }), { code: 'volumeConflict' });
+    await client.queues.resume('later');
+    await client.waitFor(id, LIMIT);
+    const flags = [
+      '--image',
+      IMAGE,
+      '--network',
+      'none',
+      '--mount',
+      `${mount.source}:/data:shared`,
+    ];
+    await cluster.cli('run', ...flags, '--', 'touch', '/data/shared');
+    t.equal(
+      await runScript(IMAGE, 'ls /data', { mounts: [{ ...mount, readOnly: true }] }),
+      'shared\nstored\n',
+    );
     await client.services.delete('owner');
   });
 

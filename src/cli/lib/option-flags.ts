@@ -181,18 +181,25 @@ function parseSignal(text: string, flag: string): string {
 }
 
 /** `/data:/data:ro` */
-function parseMount(text: string): { source: string; target: string; readOnly?: boolean } {
+function parseMount(text: string): object {
   const [source = '', target = '', mode, ...more] = text.split(':');
   if (
     source === '' ||
     target === '' ||
-    (mode !== undefined && mode !== 'ro' && mode !== 'rw') ||
+    (mode !== undefined && !['ro', 'rw', 'shared'].includes(mode)) ||
     more.length > 0
   )
-    throw new UsageError(`--mount ${text}: expected SOURCE:TARGET, or SOURCE:TARGET:ro`);
+    throw new UsageError(
+      `--mount ${text}: expected SOURCE:TARGET, or SOURCE:TARGET:ro, or SOURCE:TARGET:shared`,
+    );
   if (!source.startsWith('/') || !target.startsWith('/'))
     throw new UsageError(`--mount ${text}: expected two absolute paths, such as /data:/data`);
-  return { source, target, ...(mode === 'ro' ? { readOnly: true } : {}) };
+  return {
+    source,
+    target,
+    ...(mode === 'ro' ? { readOnly: true } : {}),
+    ...(mode === 'shared' && { shared: true }),
+  };
 }
 
 /** `db`, `db:/data`, `db:/data:ro` */

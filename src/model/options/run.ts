@@ -65,7 +65,7 @@ export interface Mount {
   readonly source: string;
   readonly target: string;
   readonly readOnly: boolean;
-  /** Several instances of a service may write to it at once. Stored only if it is true. */
+  /** Others may write to it at once. Stored only if it is true. */
   readonly shared?: boolean;
 }
 const MOUNT = object({
@@ -74,7 +74,8 @@ const MOUNT = object({
   readOnly: option(boolean, { default: false, description: 'The container cannot change it' }),
   shared: option(boolean, {
     default: false,
-    description: 'For a service: several instances may write to it at once',
+    description:
+      'Several instances of a service may write to it at once, or a task beside a service',
   }),
 });
 
@@ -111,8 +112,8 @@ export const CONTAINER_ROWS = {
           const { shared, ...mount } = MOUNT.toStored(value, parseTime);
           return shared ? { ...mount, shared } : mount;
         },
-        format: ({ source, target, readOnly }: Mount) =>
-          `${source}:${target}${readOnly ? ':ro' : ''}`,
+        format: ({ source, target, readOnly, shared }: Mount) =>
+          `${source}:${target}${readOnly ? ':ro' : shared ? ':shared' : ''}`,
       } satisfies ValueType<InputOf<typeof MOUNT>, Mount>,
       64,
     ),

@@ -16,19 +16,14 @@ export interface Writer {
   readonly writes: readonly WriteAccess[];
 }
 
-/** The mounts to which the rule of one writer applies. Jobs share theirs with each other. */
-export function getWritableMounts({
+/** The mounts to which the rule of one writer applies. Jobs are exempt. */
+export const getWritableMounts = ({
   instance,
-  config,
-  preflight,
   run,
-}: Pick<Assignment, 'instance' | 'config' | 'preflight' | 'run'>): Mount[] {
-  if (run.type !== 'container') return [];
-  const mounts = (run.mounts ?? []).filter(({ readOnly }) => !readOnly);
-  if (instance !== undefined) return mounts;
-  // The tasks of a rollout run beside the instance that they are to replace.
-  return config || preflight ? [] : mounts.map((mount) => ({ ...mount, shared: true }));
-}
+}: Pick<Assignment, 'instance' | 'run'>): Mount[] =>
+  instance !== undefined && run.type === 'container'
+    ? (run.mounts ?? []).filter(({ readOnly }) => !readOnly)
+    : [];
 
 /** A normalized absolute path, and each directory above it. */
 export const withParents = (path: string): string[] =>

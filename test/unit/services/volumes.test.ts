@@ -270,3 +270,45 @@ t.test('a cluster takes the volumes of its origin and unmarked ones, and no othe
   await c.apply('db', DB);
   t.match(await blockedFor(c), /volume db on node w1 belongs to another cluster/);
 });
+
+t.test('new work cannot write to the mount of a service, and stored work stays', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const mountAt = (source: string, more = {}) => ({
+    image: 'db',
+    mounts: [{ source, target: '/data', ...more }],
+  });
+  const toTask = (source: string, more = {}) => ({
+    run: { type: 'container', ...mountAt(source, more) },
+  });
+  const [db, task] = [mountAt('/srv/db'), toTask('/srv/db')];
+  const apply = (body: object) => c.call('apply', { body, query: { source: '/a.yaml' } });
+  const schedule = (id: string, more: object) =>
+    c.call('upsertSchedule', { body: { id, every: '1h', ...more } });
+  const refusal = { code: 'volumeConflict', message: /writes to \/srv\/db too/ };
+  const file = { services: { db }, schedules: { old: { every: '1h', task } } };
+  await t.rejects(apply(file), refusal);
+  await c.deploy('db', db);
+  for (const source of ['/srv', '/srv/db/', '/srv/db/wal'])
+    await t.rejects(c.call('submitTask', { body: toTask(source) }), refusal);
+  const workflow = { tasks: [{ id: 'a', ...task }] };
+  await t.rejects(c.call('submitWorkflow', { body: workflow }), refusal);
+  for (const more of [{ task }, { workflow }, { task: { ...task, array: { count: 2 } } }])
+    await t.rejects(schedule('new', more), refusal);
+  for (const body of [
+    toTask('/srv/db2'),
+    toTask('/srv', { readOnly: true }),
+    toTask('/srv', { shared: true }),
+  ])
+    await c.call('submitTask', { body });
+  await c.call('submitTask', { body: { ...task, queue: 'own' } }, callerOf('execute', ['own']));
+
+  // A backup of 0.3.0 can have the same state.
+  await c.scale('db', 0);
+  await apply({ schedules: file.schedules });
+  await schedule('flow', { workflow });
+  await c.scale('db', 1);
+  await apply(file);
+  await schedule('flow', { workflow, every: '2h' });
+  await c.call('triggerSchedule', { params: { id: 'old' }, body: {} });
+  await t.rejects(c.apply('second', db), refusal);
+});

@@ -34,6 +34,7 @@ import { toError } from './rejections.js';
 import { takePage } from '../../shared/page-size.js';
 import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound } from './errors.js';
+import { createMountCheck } from './services/mount-writers.js';
 import { createWriterCheck } from './services/writers.js';
 import { validateTask, toTaskSpec } from './submit.js';
 import { canSee } from '../../../model/scope.js';
@@ -98,7 +99,9 @@ export function scheduleHandlers(options: HandlersOptions) {
       for (let tries = 1; ; tries++) {
         // The command depends on the current state.
         const command = toUpsertCommand(replica, schedule);
-        const conflict = createWriterCheck(replica.state, [], caller?.queues)(command);
+        const conflict =
+          createWriterCheck(replica.state, [], caller?.queues)(command) ??
+          createMountCheck(replica.state, [], caller?.queues)(command);
         if (conflict !== null)
           throw fieldError(
             [body.workflow ? 'workflow' : 'task'],
@@ -163,7 +166,7 @@ export async function parseSchedule(
   const trigger = parseTrigger(replica, options);
   const { overlap = SCHEDULE_ROWS.overlap.default, catchUp = SCHEDULE_ROWS.catchUp.default } =
     options;
-  const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
+  const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes, isTemplate: true };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
   if (task.options.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField(['startWithin'], 'a workflow or array cannot expire: remove it');

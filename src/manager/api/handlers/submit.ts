@@ -30,6 +30,7 @@ import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 import type { TaskIds } from './task-ids.js';
+import { findMountConflict } from './services/mount-writers.js';
 import { timeMs, validateTaskOptions } from './task-options.js';
 import { countTasks } from '../../../model/workflow.js';
 import {
@@ -254,7 +255,10 @@ const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
 
 /** Returns the size of the task in bytes, or why it is rejected. */
 export function validateTask(
-  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
+  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'> & {
+    /** It belongs to a schedule or service, whose mounts are checked with the rest of its file. */
+    readonly isTemplate?: boolean;
+  },
   request: TaskRequest,
   id: TaskId,
   caller: Caller | null,
@@ -290,7 +294,13 @@ export function validateTask(
     validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
     validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
-  return invalid === null ? size + storedBytes : rejectTask(id, invalid);
+  if (invalid !== null) return rejectTask(id, invalid);
+  if (request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id)) {
+    const reason = findMountConflict(state, request, caller?.queues);
+    if (reason !== null)
+      return rejectTask(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
+  }
+  return size + storedBytes;
 }
 
 /** The request without its payloads, and their sizes as stored and as their readers expand them. */

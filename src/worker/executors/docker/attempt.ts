@@ -39,7 +39,7 @@ import {
   type NetworkMembership,
   refuseApplicationNetwork,
 } from './networks.js';
-import { findOtherWriter, identifyMounts, refuseOtherWriter, WRITES_LABEL } from './writers.js';
+import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { prepareMounts } from './image-mounts.js';
 import { type LateMounts, withLateMounts } from './late-mounts.js';
 import { createMountPoints } from './mount-points.js';
@@ -451,9 +451,6 @@ export class ContainerAttempt implements RunningAttempt {
         if (conflict === null) return id;
         await docker.remove(id);
       }
-      // A service never ends, so a job that waited for it would keep its slot for ever.
-      if (this.#assignment.instance === undefined)
-        await refuseOtherWriter(docker, this.#assignment, mounts);
       if (conflict !== null) this.#hooks.onWaiting?.(conflict);
       await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
     }

@@ -3,7 +3,6 @@ import type { Mount } from '../../../model/model.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { findConflict, withParents, type WriteAccess } from '../../resources/directories.js';
 import type { DockerClient } from './client.js';
-import { PolicyError } from './policy.js';
 
 /** The label with the WriteAccess list of a container, which every worker on the engine reads. */
 export const WRITES_LABEL = 'quorate.writes';
@@ -37,18 +36,4 @@ export async function findOtherWriter(
       writes: JSON.parse(Labels[WRITES_LABEL] as string) as WriteAccess[],
     }));
   return findConflict(writes, others);
-}
-
-/** Throws a PolicyError if another container is the only one that may write to one of the mounts. */
-export async function refuseOtherWriter(
-  docker: DockerClient,
-  assignment: Assignment,
-  mounts: readonly WriteAccess[],
-): Promise<void> {
-  for (const mount of mounts)
-    if ((await findOtherWriter(docker, assignment, [mount])) !== null)
-      throw new PolicyError(
-        'mountNotAllowed',
-        `${mount.path} overlaps a directory that has a single writer: mount it with readOnly (:ro), stop the service that writes there, or give its mount shared: true`,
-      );
 }

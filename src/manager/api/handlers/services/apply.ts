@@ -57,6 +57,7 @@ import { ExpansionBudget } from '../../../shared/page-size.js';
 import { volumesOf } from '../../../../model/volume.js';
 import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
 import { withOptions } from '../../../../model/spec.js';
+import { createMountCheck } from './mount-writers.js';
 import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];
@@ -270,18 +271,18 @@ function findField({ services }: ClusterState, id: string, { code }: QuorateErro
   return code === 'serviceConflict' && services.byId.has(id) ? ['queue'] : [];
 }
 
-/** Rejects a service or schedule that would wait for ever, because a service writes to its volume. */
+/** Rejects a service or schedule that would be a second writer of a volume or mount. */
 function checkWriters(state: ClusterState, items: readonly NamedItem[], caller: Caller | null) {
-  const check = createWriterCheck(
-    state,
-    items.map(({ command }) => command),
-    caller?.queues,
-  );
-  for (const { name, command, change } of items.toReversed()) {
-    const reason = check(command);
-    if (reason === null) continue;
-    const path = change.kind === 'service' ? ['services', name, 'volumes'] : ['schedules', name];
-    throw fieldError(path, reason, 'body', 'volumeConflict');
+  const parts = items.map(({ command }) => command);
+  const checks = { volumes: createWriterCheck, mounts: createMountCheck };
+  for (const [field, createCheck] of Object.entries(checks)) {
+    const check = createCheck(state, parts, caller?.queues);
+    for (const { name, command, change } of items.toReversed()) {
+      const reason = check(command);
+      if (reason === null) continue;
+      const path = change.kind === 'service' ? ['services', name, field] : ['schedules', name];
+      throw fieldError(path, reason, 'body', 'volumeConflict');
+    }
   }
 }
 

@@ -341,7 +341,7 @@ function parseTask(
     run: parseRun(definition),
     resources: { cpuMillis: Math.round(cpu * 1000), memoryMiB, slots },
   };
-  const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY };
+  const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY, isTemplate: true };
   // A secret that goes elsewhere may have the name of a variable.
   const secrets = definition.secrets?.filter((name) => definition.env?.[name] === undefined) ?? [];
   const size = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);

@@ -1,0 +1,94 @@
+/* A new job must say that it means to write beside a service (docs/decisions/services.md#jobs-and-mounts). */
+import { isWithin } from '../../../../cluster/queries/services.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { ManifestPart } from '../../../../model/command.js';
+import type { TaskSpec } from '../../../../model/model.js';
+import { canSee, inScope, type Scope } from '../../../../model/scope.js';
+import { getVersion } from '../../../../model/service.js';
+import { workflowOf } from '../../../../model/workflow.js';
+
+/** A task as it is requested or stored. */
+interface Mounter {
+  readonly run: {
+    readonly type: string;
+    readonly mounts?: readonly { source: string; readOnly?: boolean; shared?: boolean }[];
+  };
+}
+
+/** The paths of the mounts that are neither `readOnly` nor `shared`, by service or schedule. */
+type Writers = Map<string, readonly string[]>;
+
+const listPaths = ({ run: { mounts = [] } }: Mounter): string[] =>
+  mounts.flatMap(({ source, readOnly, shared }) => (readOnly || shared ? [] : source));
+
+function listScheduledPaths(task: TaskSpec): string[] {
+  const { template, members } = workflowOf(task) ?? {};
+  return [task, ...(template ? [template] : []), ...(members ?? [])].flatMap(listPaths);
+}
+
+/** Those of other teams do not count, or any team could make the jobs of all others invalid. */
+function listServices({ services }: ClusterState, scope: Scope): Writers {
+  const writers: Writers = new Map();
+  for (const each of services.byId.values())
+    if (!each.isRemoving && each.replicas !== 0 && inScope(scope, each.queue))
+      writers.set(each.id, listPaths(getVersion(each).template.task));
+  return writers;
+}
+
+function findOverlap(paths: readonly string[], kind: string, others: Writers): string | null {
+  for (const path of paths)
+    for (const [id, theirs] of others) {
+      const found = theirs.find((other) => isWithin(path, other) || isWithin(other, path));
+      if (found !== undefined)
+        return `${kind} ${id} writes to ${found} too: give the task's mount readOnly: true (:ro), or shared: true (:shared) if it may write beside the service`;
+    }
+  return null;
+}
+
+/** Says why a job may not have its mounts, and what to do; or returns null. */
+export function findMountConflict(state: ClusterState, job: Mounter, scope: Scope): string | null {
+  const paths = listPaths(job);
+  return paths.length === 0 ? null : findOverlap(paths, 'service', listServices(state, scope));
+}
+
+/** The same for a schedule or service among `parts`. A mount that it has already is accepted. */
+export function createMountCheck(
+  state: ClusterState,
+  parts: readonly ManifestPart[],
+  scope: Scope,
+): (part: ManifestPart) => string | null {
+  const services = listServices(state, scope);
+  const schedules: Writers = new Map();
+  if (parts.some(({ type }) => type === 'upsertService'))
+    for (const { id, task } of state.schedules.values())
+      if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
+  for (const part of parts)
+    if (part.type === 'removeService') services.delete(part.id);
+    else if (part.type === 'removeSchedule') schedules.delete(part.id);
+    else if (part.type === 'upsertService')
+      services.set(
+        part.settings.id,
+        part.settings.replicas === 0 ? [] : listPaths(part.template.task),
+      );
+    else if (part.type === 'upsertSchedule')
+      schedules.set(part.schedule.id, listScheduledPaths(part.schedule.task));
+  const without = (paths: readonly string[], stored: readonly string[] = []): string[] =>
+    paths.filter((path) => !stored.includes(path));
+  return (part) => {
+    if (part.type === 'upsertSchedule') {
+      const stored = state.schedules.get(part.schedule.id)?.task;
+      const added = without(
+        listScheduledPaths(part.schedule.task),
+        stored && listScheduledPaths(stored),
+      );
+      return findOverlap(added, 'service', services);
+    }
+    if (part.type !== 'upsertService') return null;
+    const stored = state.services.byId.get(part.settings.id);
+    const added = without(
+      listPaths(part.template.task),
+      stored && listPaths(getVersion(stored).template.task),
+    );
+    return findOverlap(added, 'schedule', schedules);
+  };
+}

@@ -312,6 +312,8 @@ function pendingSummary(
     sentences.push(
       `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
     );
+  else if (scheduler?.firstWriters.waiting.has(position.schedulingClass))
+    sentences.push('Its volume is created on the node that has room at its turn.');
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
   if (verdicts.length > MAX_LISTED_NODES)
     sentences.push(

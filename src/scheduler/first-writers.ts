@@ -6,6 +6,7 @@ import type {
   SchedulingClass,
 } from '../cluster/state/entries.js';
 import { addUsage, copyLoad, NO_LOAD } from '../cluster/state/fit.js';
+import type { NodeId } from '../model/ids.js';
 
 /** A class of jobs that waits for its turn on any of several nodes. */
 export interface FirstWriter {
@@ -41,10 +42,13 @@ export class FirstWriters {
     this.waiting.delete(writer);
   }
 
-  /** A writer whose volumes are ready needs its room for itself. */
-  deleteReady(): void {
-    for (const [writer, { readyVolumes }] of this.turns)
-      if (writer.options.volumes.every(({ name }) => readyVolumes.includes(name)))
+  /** Frees the room of each writer that can start. A worker reconnects after it creates a volume. */
+  deleteReady(isConnected: (node: NodeId) => boolean): void {
+    for (const [writer, { id, readyVolumes }] of this.turns)
+      if (
+        isConnected(id) &&
+        writer.options.volumes.every(({ name }) => readyVolumes.includes(name))
+      )
         this.delete(writer);
   }
 

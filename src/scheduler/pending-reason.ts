@@ -1,6 +1,6 @@
 import type { SchedulingClass } from '../cluster/state/entries.js';
 import { getNodeReason } from '../cluster/queries/avoid.js';
-import { canEverFit } from '../cluster/state/fit.js';
+import { canEverRun } from '../cluster/queries/volumes.js';
 import { findHold } from '../cluster/state/queues/holds.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { TaskId } from '../model/ids.js';
@@ -28,15 +28,13 @@ export function findPendingReason(
 const scans = new WeakMap<SchedulingClass, { revision: number; isFeasible: boolean }>();
 
 /** Whether any node could run a task of the class, for a manager without a scheduler. */
-export function scanNodes(
-  { nodes, revision }: ClusterState,
-  schedulingClass: SchedulingClass,
-): boolean {
+export function scanNodes(state: ClusterState, schedulingClass: SchedulingClass): boolean {
+  const { nodes, revision } = state;
   const last = scans.get(schedulingClass);
   if (last?.revision === revision) return last.isFeasible;
   let isFeasible = false;
   for (const node of nodes.values()) {
-    isFeasible = canEverFit(node, schedulingClass);
+    isFeasible = canEverRun(state, node, schedulingClass);
     if (isFeasible) break;
   }
   scans.set(schedulingClass, { revision, isFeasible });

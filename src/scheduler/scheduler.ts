@@ -155,7 +155,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       this.#offered.clear();
     }
     const hasWriters = this.firstWriters.waiting.size > 0;
-    if (hasWriters) this.firstWriters.deleteReady();
+    if (hasWriters) this.firstWriters.deleteReady(this.isConnected);
     // Placing before everything is read would ignore priorities.
     if (!this.#readNodes(nowMs, opened)) return [];
     this.#reviewExclusions(nowMs, opened);

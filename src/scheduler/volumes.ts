@@ -85,12 +85,13 @@ function listNew({ state, nowMs }: Context, { options }: Requirements): string[]
   const isNew = (name: string): boolean => {
     const volume = byName.get(name);
     if (volume === undefined) return byName.size < MAX_VOLUMES;
-    return isCreating(volume) && nowMs - volume.createdAt >= CREATE_TIMEOUT_MS;
+    return volume.state === 'creating' && !volume.isPinned && isLate(volume, nowMs);
   };
   return options.volumes.flatMap(({ name, readOnly }) => (!readOnly && isNew(name) ? name : []));
 }
 
-const isCreating = ({ state, isPinned }: Volume): boolean => state === 'creating' && !isPinned;
+const isLate = ({ createdAt }: Volume, nowMs: number): boolean =>
+  nowMs - createdAt >= CREATE_TIMEOUT_MS;
 
 const toCreate = (names: readonly string[], nodeId: NodeId): VolumeCommand[] =>
   names.map((id) => ({ type: 'createVolume', id, nodeId, isPinned: false }));
@@ -104,7 +105,7 @@ function planTurns(context: Context, demands: readonly Demand[]): VolumeCommand[
     const names = listNew(context, needed);
     const isUnderWay = needed.options.volumes.some(({ name }) => {
       const volume = state.volumes.byName.get(name);
-      return volume !== undefined && isCreating(volume) && volume.nodeId === node?.id;
+      return volume !== undefined && !isLate(volume, context.nowMs) && volume.nodeId === node?.id;
     });
     const isDue = needed.placeable > 0 && state.settings.autoCreateVolumes;
     if (!isDue || (names.length === 0 && !isUnderWay)) firstWriters.delete(needed);

@@ -17,6 +17,7 @@ import {
 } from '../../model/volume.js';
 import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
+import { canEverFit } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
@@ -39,6 +40,20 @@ export const hasForeign = (node: NodeEntry, name: string): boolean =>
 
 export const describeForeign = ({ id }: NodeEntry, name: string): string =>
   `the directory of volume ${name} on node ${id} belongs to another cluster: give the worker other --volumes, or hand the data over by deleting the file ${name}/cluster there`;
+
+/** Like `canEverFit`, but a volume that the task would create on the node is no obstacle. */
+export function canEverRun(state: ClusterState, node: NodeEntry, task: Requirements): boolean {
+  const { run, options } = task;
+  const { byName } = state.volumes;
+  const mayCreate = state.settings.autoCreateVolumes && byName.size < MAX_VOLUMES;
+  if (options.volumes.length === 0 || !mayCreate || node.volumes === null)
+    return canEverFit(node, task);
+  const volumes = options.volumes.filter(
+    ({ name, readOnly }) =>
+      readOnly || byName.has(name) || !inScope(node.queues, name) || hasForeign(node, name),
+  );
+  return canEverFit(node, { run, options: { ...options, volumes } });
+}
 
 /** Why the copy may lack data of the volume, as the rest of a sentence; or null. */
 export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {

@@ -366,6 +366,7 @@ t.test('in a backlog, a job with a new volume gets its turn on any node', async 
       await endJob(c, first);
       t.equal(c.state.volumes.byName.size, 0, 'older jobs go first');
       t.same((await c.call('getOverview')).alerts, []);
+      t.not((await getTask(c, 'writer')).pendingReason, 'noSuchNode');
       for (let ended = 0; ended < slots; ended++) await endJob(c, nodeId);
       await c.elapse(500);
       t.match(await getTask(c, 'writer'), { state: 'running', nodeId }, `${slots} slots`);
@@ -398,4 +399,24 @@ t.test('a node that does not create the volume keeps no room for ever', async (t
     await endJob(c, 'w2');
     t.match(await getTask(c, 'writer'), { state: isCancelled ? 'cancelled' : 'running' });
   }
+});
+
+t.test('jobs with new volumes follow priorities and the limit of their queue', async (t) => {
+  const c = await ServiceCluster.open(['a', 'a'], 2);
+  await c.call('apply', { body: { queues: { one: { concurrency: 1 } } } });
+  for (let index = 0; index < 12; index++) await submit(c, `job-${index}`, { priority: 0 });
+  for (const name of ['a', 'b'])
+    await submit(c, name, {
+      queue: 'one',
+      group: name,
+      volumes: [{ name }],
+      resources: { slots: 2 },
+    });
+  await c.elapse(500);
+  for (const nodeId of ['w2', 'w2', 'w1', 'w1']) await endJob(c, nodeId);
+  t.match(await getTask(c, 'a'), { state: 'running', nodeId: 'w2' });
+  t.same([[...c.state.volumes.byName.keys()], listJobs(c).length], [['a'], 2]);
+  await c.crash('a', 0);
+  await c.elapse(1000);
+  t.match(await getTask(c, 'b'), { state: 'running', nodeId: 'w2' });
 });

@@ -292,7 +292,7 @@ t.test('new work cannot write to the mount of a service, and stored work stays',
     await t.rejects(c.call('submitTask', { body: toTask(source) }), refusal);
   const workflow = { tasks: [{ id: 'a', ...task }] };
   await t.rejects(c.call('submitWorkflow', { body: workflow }), refusal);
-  for (const more of [{ task }, { workflow }, { task: { ...task, array: { count: 2 } } }])
+  for (const more of [{ task }, { workflow }, { task: { ...task, array: { from: 1, to: 2 } } }])
     await t.rejects(schedule('new', more), refusal);
   for (const body of [
     toTask('/srv/db2'),

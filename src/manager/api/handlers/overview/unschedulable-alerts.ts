@@ -1,5 +1,4 @@
-import { findKeptVolume } from '../../../../cluster/queries/volumes.js';
-import { canEverFit } from '../../../../cluster/state/fit.js';
+import { canEverRun, findKeptVolume } from '../../../../cluster/queries/volumes.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
@@ -26,7 +25,9 @@ export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): 
     .sort((a, b) => b.placeable - a.placeable);
   const stuck = largest
     .slice(0, MAX_CLASSES)
-    .filter((each) => findKeptVolume(state, each) || !all.some((node) => canEverFit(node, each)));
+    .filter(
+      (each) => findKeptVolume(state, each) || !all.some((node) => canEverRun(state, node, each)),
+    );
   const alerts = stuck.slice(0, MAX_NAMED_CLASSES).flatMap((schedulingClass) => {
     const first = firstWaiting(schedulingClass);
     if (first === null) return [];

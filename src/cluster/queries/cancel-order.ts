@@ -45,6 +45,8 @@ export class CancelOrder {
   *walk(): Generator<TaskEntry | null, void> {
     const busy = yield* this.#findBusy();
     const visited = new Set<TaskEntry>();
+    /** The tasks of `path`. Workflows whose members wait for each other form a cycle. */
+    const open = new Set<TaskEntry>();
     /** The tasks of `together`, and others whose end could release one of those. */
     const deferred = new Set<TaskEntry>();
     const last: TaskEntry[] = [];
@@ -56,15 +58,17 @@ export class CancelOrder {
         yield null;
         const next = top.waiters[top.next++];
         if (next !== undefined) {
-          if (!visited.has(next))
-            path.push({ task: next, waiters: this.#listWaiters(next), next: 0 });
+          if (visited.has(next)) continue;
+          path.push({ task: next, waiters: this.#listWaiters(next), next: 0 });
+          open.add(next);
           visited.add(next);
           continue;
         }
         path.pop();
         const { task, waiters } = top;
         if (task === null) continue;
-        if (waiters.some((each) => deferred.has(each))) deferred.add(task);
+        open.delete(task);
+        if (waiters.some((each) => deferred.has(each) || open.has(each))) deferred.add(task);
         if (!this.#selected.has(task)) continue;
         const isPending = task.status.state === 'pending';
         const stopsOthers = this.#stopsOthers(task);
@@ -129,7 +133,25 @@ export class CancelOrder {
       this.#listed.add(entry);
       for (const id of this.#awaitEndOf(tasks.get(entry.record.id) as TaskEntry)) ids.push(id);
     }
-    return ids.flatMap((id) => tasks.get(id) ?? []).sort((a, b) => b.queuedSeq - a.queuedSeq);
+    const waiters = ids.flatMap((id) => tasks.get(id) ?? []);
+    // A waiter that is not selected ends with its workflow or parent, which so must go first too.
+    const own = this.#listAncestors(task);
+    const ancestors = waiters
+      .flatMap((each) => (this.#selected.has(each) ? [] : this.#listAncestors(each)))
+      .filter((each) => this.#selected.has(each) && each !== task && !own.includes(each));
+    return [...waiters, ...ancestors].sort((a, b) => b.queuedSeq - a.queuedSeq);
+  }
+
+  /** The workflows and parents above a task. */
+  #listAncestors(task: TaskEntry): TaskEntry[] {
+    const ancestors: TaskEntry[] = [];
+    for (;;) {
+      const { links } = (ancestors.at(-1) ?? task).own;
+      const id = links?.parent ?? links?.owner;
+      const above = id && this.#state.tasks.get(id);
+      if (!above || ancestors.includes(above)) return ancestors;
+      ancestors.push(above);
+    }
   }
 
   /** The tasks that wait for its end: in its group, for its key, as dependents or as its parent. */

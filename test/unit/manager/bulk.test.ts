@@ -49,6 +49,11 @@ async function open(managers = 1) {
 }
 type Cluster = Awaited<ReturnType<typeof open>>;
 
+const submitWorkflows = ({ sim }: Cluster, ids: string[], tasks: object[]) =>
+  sim.wait(
+    Promise.all(ids.map((id) => sim.call(sim.leader, 'submitWorkflow', { body: { id, tasks } }))),
+  );
+
 /** The priorities put a whole slice between a task and its waiter, unless the wait is noticed. */
 const FIRST = { priority: -1, delay: '1h' };
 const WAITER = { priority: 1 };
@@ -141,17 +146,65 @@ t.test('more running workflows than fit a slice are cancelled without a start', 
     { id: 'runs', run },
     { id: 'waits', run, delay: '2s' },
   ];
-  await c.sim.wait(
-    Promise.all(
-      ids.map((id) => c.sim.call(c.sim.leader, 'submitWorkflow', { body: { id, tasks } })),
-    ),
-  );
+  await submitWorkflows(c, ids, tasks);
   await c.sim.elapse(2100);
   const { state } = c.sim.leader.replica;
   t.equal(state.epoch, ids.length);
   await c.toEnd('cancelTasks', { filter: { kind: 'workflow' }, force: true });
   await c.sim.until(() => state.tasks.size === 0, 'the end of all');
   t.equal(state.epoch, ids.length, 'nothing was assigned');
+});
+
+t.test(
+  'a running workflow is cancelled before an idle one for which its member waits',
+  async (t) => {
+    const c = await open();
+    await c.sim.wait(c.sim.register(c.sim.leader, 'n', { slots: 2 }));
+    await c.call('upsertQueue', { ordered: true }, 'work');
+    await submitWorkflows(c, range('filler', MAX_SLICE_TASKS), [{ id: 'a', run, delay: '1h' }]);
+    await submitWorkflows(c, ['idle'], [{ id: 'a', run, group: 'g', delay: '1h' }]);
+    await submitWorkflows(
+      c,
+      ['busy'],
+      [
+        { id: 'a', run, group: 'h' },
+        { id: 'b', run, group: 'g' },
+      ],
+    );
+    await c.sim.elapse(50);
+    await c.toEnd('cancelTasks', { filter: { kind: 'workflow' }, force: true });
+    t.same([c.sim.leader.replica.state.epoch, c.unfinished()], [1, []]);
+  },
+);
+
+t.test('a failover amid running workflows starts nothing, and the repeat ends them', async (t) => {
+  const c = await open(3);
+  const ids = range('w', MAX_SLICE_TASKS + 1);
+  const register = (id: string) => c.sim.wait(c.sim.register(c.sim.leader, id, { slots: 1000 }));
+  await register('n');
+  await submitWorkflows(c, ids, [
+    { id: 'runs', run },
+    { id: 'alert', run, dependsOn: [{ id: 'runs', on: 'failed' }] },
+  ]);
+  await c.call('submitWorkflow', { id: 'next', ...after('w500'), tasks: [{ id: 'a', run }] });
+  await c.sim.elapse(100);
+  const request = { filter: { kind: 'workflow' }, force: true };
+  const { cursor } = await c.once('cancelTasks', { ...request, dryRun: true });
+  const { replica } = c.sim.leader;
+  const propose = replica.propose.bind(replica);
+  let slices = 0;
+  replica.propose = (commands, ...rest) =>
+    commands[0]?.type === 'cancel' && ++slices > 1
+      ? Promise.reject(replica.noLeader())
+      : propose(commands, ...rest);
+  await t.rejects(c.once('cancelTasks', { ...request, cursor }), { code: 'noLeader' });
+  await c.failOver();
+  await register('m');
+  await c.sim.elapse(500);
+  t.same([c.status('w500')?.state, c.status('w0')?.cancelRequested], ['cancelled', false]);
+  t.match(await c.toEnd('cancelTasks', { ...request, cursor }), { changed: ids.length + 1 });
+  await c.sim.elapse(100);
+  t.same([c.sim.leader.replica.state.epoch, c.unfinished()], [ids.length, []]);
 });
 
 t.test('a cancel and a retry continue after a failover that lost a response', async (t) => {

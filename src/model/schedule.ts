@@ -77,6 +77,8 @@ export const NEW_SCHEDULE = {
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
   /** Set while more runs were missed than `waitingRuns` holds: the end of the missed period. */
   readonly missedUntil?: number | null;
+  /** Set while its next run is rejected: how often so far, and when it is submitted again. */
+  readonly rejection?: { readonly count: number; readonly retryAt: number } | null;
   readonly createdAt: ClusterTime;
   /** The revision of its last change, runs included. */
   readonly revision: Revision;
@@ -84,7 +86,7 @@ export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
 
 /** Whether a schedule no longer succeeds. A pause is deliberate. */
 export function isFailing({
-  trigger,
+  rejection,
   paused,
   dueAt,
   recentOutcomes,
@@ -92,7 +94,7 @@ export function isFailing({
 }: Schedule): boolean {
   const last = recentOutcomes.at(-1);
   if (dueAt === null) return last !== undefined && last !== 'succeeded';
-  if (trigger.type === 'once' && last === 'rejected') return !paused;
+  if (rejection) return !paused;
   return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
 }
 
@@ -115,6 +117,10 @@ export function isDeferred(schedule: Schedule): boolean {
   if (trigger.type === 'once') return paused;
   return isBacklog(schedule, dueAt) && (paused || waitingRuns.length > 0);
 }
+
+/** Whether its due time and `retryAt` are cluster times. Otherwise they are dates. */
+export const usesClusterTime = ({ trigger, exhaustedAt }: Schedule): boolean =>
+  trigger.type === 'every' || exhaustedAt !== null;
 
 /** Adds options that an older build did not write. */
 export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({

@@ -16,6 +16,7 @@ import {
   type ScheduledRun,
   type ScheduleSpec,
   completeSchedule,
+  usesClusterTime,
 } from '../../model/schedule.js';
 import { checkScheduledDependencies } from './links.js';
 import { sameInput, sameSpec } from './spec.js';
@@ -33,8 +34,9 @@ type Upsert = CommandOf<'upsertSchedule'>;
 
 /** A single run that is later than this counts as missed. */
 const MISSED_AFTER_MS = 5000;
-/** When the only run of a schedule is submitted again after a rejection. */
-const RETRY_MS = 10_000;
+/** The delay before a rejected run is submitted again. It doubles with each rejection. */
+const MIN_RETRY_MS = 250;
+const MAX_RETRY_MS = 10_000;
 /** Limits the work of one command. Further commands cancel the rest. */
 const MAX_REPLACED_RUNS = 1000;
 
@@ -82,10 +84,11 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   const spec = completeSchedule(schedule);
   const existing = state.schedules.get(spec.id);
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
+    const keepsBacklog = existing.paused ? spec.catchUp === 'all' : catchesUpSerially(spec);
     state.schedules.put({
       ...existing,
       ...spec,
-      ...(!catchesUpSerially(spec) && { missedUntil: null }),
+      ...(!keepsBacklog && { missedUntil: null }),
       revision: index,
     });
     recordEvent(state, spec, existing, existing);
@@ -103,7 +106,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
     dueAt,
     lastDueAt,
     waitingRuns: [],
-    ...(existing && { missedUntil: null }),
+    ...(existing && { missedUntil: null, rejection: null }),
     exhaustedAt: null,
     revision: index,
   });
@@ -132,7 +135,13 @@ export function setSchedulePaused(
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
   if (existing.paused !== paused) {
-    state.schedules.update(id, { paused, revision: index });
+    const { rejection, catchUp, trigger, missedUntil } = existing;
+    const nowMs = toTriggerTime(trigger, state.clockSegments, state.nowMs);
+    // The runs that were rejected before a pause are caught up after it.
+    const backlog = paused &&
+      rejection &&
+      catchUp === 'all' && { missedUntil: missedUntil ?? nowMs };
+    state.schedules.update(id, { paused, ...backlog, revision: index });
     recordEvent(state, existing, existing, { paused });
   }
   return { code: 'ok', revision: index };
@@ -162,6 +171,7 @@ export function runSchedule(
   const submitted: TaskSpec[] = [];
   const waitingRuns = [...existing.waitingRuns];
   let done = 0;
+  let isRejected = false;
   for (const run of runs) {
     if (paused) skip(context, id, 'paused');
     else if (missedUntil === null ? isSerial : isBacklog(existing, run.dueAt))
@@ -175,13 +185,14 @@ export function runSchedule(
     else {
       const result = submitRun(context, existing, run);
       if (!('code' in result)) submitted.push(result);
-      else if (mustRetry(existing, result)) return retryLater(context, id);
+      else if (getSkipReason(result) === 'rejected') isRejected = true;
       else skip(context, id, getSkipReason(result));
     }
+    if (isRejected) break;
     done++;
   }
-  const missed = done === runs.length ? missedRuns : 0;
-  skip(context, id, paused ? 'paused' : 'missed', missed);
+  const missed = done === runs.length || isRejected ? missedRuns : 0;
+  skip(context, id, paused ? 'paused' : existing.rejection ? 'rejected' : 'missed', missed);
   // Runs that did not fit stay due.
   const dueAt = runs[done]?.dueAt ?? nextDueAt;
   const isBehind = dueAt !== null && dueAt <= nowMs;
@@ -192,29 +203,35 @@ export function runSchedule(
     waitingRuns,
     exhaustedAt: dueAt === null ? state.nowMs : null,
     runsSinceSuccess: existing.runsSinceSuccess + (paused ? 0 : done + missed),
+    ...(existing.rejection && (done > 0 || !isRejected) && { rejection: null }),
     revision: index,
   });
+  if (isRejected) retryLater(context, id, nextDueAt);
   return { code: 'scheduleRun', submitted, revision: index };
 }
 
 const catchesUpSerially = ({ catchUp, overlap }: ScheduleSpec): boolean =>
   catchUp === 'all' && overlap !== 'allow';
 
-/** No later run would make up for the only run of a schedule. */
-const mustRetry = ({ trigger }: Schedule, outcome: Outcome): boolean =>
-  trigger.type === 'once' && getSkipReason(outcome) === 'rejected';
-
-function retryLater({ state, index }: ApplyContext, id: ScheduleId): Outcome {
+/** Lets a rejected run wait, but not beyond the next due time, which would then be late too. */
+function retryLater(
+  { state, index }: ApplyContext,
+  id: ScheduleId,
+  nextDueAt: number | null,
+): void {
   const schedule = state.schedules.get(id) as Schedule;
+  const nowMs = usesClusterTime(schedule)
+    ? state.nowMs
+    : toWallTime(state.clockSegments, state.nowMs);
+  const count = schedule.rejection?.count ?? 0;
+  let retryAt = nowMs + Math.min(MIN_RETRY_MS * 2 ** count, MAX_RETRY_MS);
+  if (nextDueAt !== null && nextDueAt > nowMs) retryAt = Math.min(retryAt, nextDueAt);
   const isKnown = schedule.recentOutcomes.at(-1) === 'rejected';
   state.schedules.update(id, {
-    dueAt: toWallTime(state.clockSegments, state.nowMs) + RETRY_MS,
-    exhaustedAt: null,
-    waitingRuns: [],
+    rejection: { count: count + 1, retryAt },
     recentOutcomes: isKnown ? schedule.recentOutcomes : appendOutcome(schedule, 'rejected'),
     revision: index,
   });
-  return { code: 'scheduleRun', submitted: [], revision: index };
 }
 
 /** Submits the oldest of the missed runs that must not overlap. */
@@ -236,10 +253,17 @@ export function catchUpSchedule(
       state.schedules.update(id, { activeTaskId: holder.id });
       return changed(id);
     }
-    if (mustRetry(existing, result)) return retryLater(context, id);
+    if (getSkipReason(result) === 'rejected') {
+      retryLater(context, id, null);
+      return { code: 'scheduleRun', submitted: [], revision: index };
+    }
     skip(context, id, getSkipReason(result));
   }
-  state.schedules.update(id, { waitingRuns: existing.waitingRuns.slice(1), revision: index });
+  state.schedules.update(id, {
+    waitingRuns: existing.waitingRuns.slice(1),
+    ...(existing.rejection && { rejection: null }),
+    revision: index,
+  });
   return { code: 'scheduleRun', submitted: 'code' in result ? [] : [result], revision: index };
 }
 

@@ -9,6 +9,7 @@ import {
   isRunOf,
   type RunOutcome,
   type Schedule,
+  usesClusterTime,
 } from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
 import { addTo, deleteFrom } from '../../model/multimap.js';
@@ -67,7 +68,8 @@ export class Schedules {
 
   put(schedule: Schedule): void {
     this.#drop(schedule.id);
-    const entry: Entry = { schedule, wakeAt: getWakeTime(schedule), heapIndex: -1 };
+    const wakeAt = Math.max(getWakeTime(schedule), schedule.rejection?.retryAt ?? 0);
+    const entry: Entry = { schedule, wakeAt, heapIndex: -1 };
     this.#byId.set(schedule.id, entry);
     if (isFailing(schedule)) this.failing.add(schedule);
     this.bytes += scheduleBytes(schedule);
@@ -128,8 +130,8 @@ export class Schedules {
     return Math.min(wakeAt(this.#byTime) - at, wakeAt(this.#byDate) - dateMs);
   }
 
-  #getHeap({ trigger, exhaustedAt }: Schedule): Heap<Entry> {
-    return trigger.type === 'every' || exhaustedAt !== null ? this.#byTime : this.#byDate;
+  #getHeap(schedule: Schedule): Heap<Entry> {
+    return usesClusterTime(schedule) ? this.#byTime : this.#byDate;
   }
 
   #drop(id: ScheduleId): void {

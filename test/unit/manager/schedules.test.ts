@@ -314,6 +314,37 @@ for (const overlap of ['allow', 'skip'] as const) {
   });
 }
 
+for (const [catchUp, overlap, isPaused] of [
+  ['latest', 'allow', false],
+  ['all', 'allow', false],
+  ['all', 'skip', false],
+  ['all', 'allow', true],
+  ['all', 'skip', true],
+] as const)
+  t.test(`runs outlast a full queue: ${catchUp}, ${overlap}, paused: ${isPaused}`, async (t) => {
+    const sim = await openSingle();
+    const params = { id: 'nightly' };
+    await sim.wait(sim.leader.replica.propose([setQueue('work', { maxPending: 1 })], 100));
+    await sim.wait(sim.submit(sim.leader, { id: 'other', ...TASK }));
+    await put(sim, { cron: '* * * * *', overlap, catchUp });
+    const { revision } = sim.leader.replica.state;
+    await sim.elapse(3 * MINUTE + 1000);
+    t.ok(sim.leader.replica.state.revision - revision < 40, 'the tries cost few log entries');
+    t.match(await show(sim), { submitted: 0, failing: true });
+    t.same(await skips(sim), catchUp === 'all' ? [] : Array(2).fill('nightly rejected'));
+    if (isPaused) await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params }));
+    await outage(sim, isPaused ? MINUTE : 1000);
+    await sim.wait(sim.call(sim.leader, 'resumeSchedule', { params }));
+    await cancel(sim, 'other');
+    const ids = (catchUp === 'all' ? [1, 2, 3] : [3]).map((n) => `nightly:2027-01-01T00:0${n}:00Z`);
+    for (const id of ids) {
+      await sim.elapse(11_000);
+      await cancel(sim, id);
+    }
+    await sim.elapse(11_000);
+    t.same(await tasks(sim), [...ids, 'other']);
+  });
+
 t.test('a run expires, in its queue or before it is caught up', async (t) => {
   const sim = await openSingle();
   await put(sim, { cron: '@hourly', catchUp: 'all', startWithin: '2m' });

@@ -82,11 +82,13 @@ t.test('in a full state, runs stay due', async (t) => {
   c.accepts({ type: 'pauseSchedule', id: S }).wait(1000).accepts(run(c));
 });
 
-t.test('a run that its queue refuses is skipped', async (t) => {
+t.test('a run that its queue refuses stays due', async (t) => {
   const c = new Story();
   c.accepts(putSchedule(), setQueue('work', { maxPending: 1 }), submit('s:0', { priority: 1 }));
   c.refusesWithEffect(run(c), { code: 'scheduleRun', submitted: [] });
-  t.match(getSchedule(c), { skipped: 1, submitted: 0 });
+  t.match(getSchedule(c), { skipped: 0, submitted: 0, dueAt: runOf(0).dueAt });
+  c.accepts(cancel('s:0'), run(c));
+  t.match(getSchedule(c), { submitted: 1, rejection: null });
 });
 
 t.test('missed runs are submitted in order, one at a time, and if there is room', async (t) => {
@@ -99,7 +101,13 @@ t.test('missed runs are submitted in order, one at a time, and if there is room'
   t.match(getSchedule(c), { activeTaskId: 's:0', waitingRuns: [runOf(1).dueAt, runOf(2).dueAt] });
   c.accepts(cancel('s:0'), add({ ...getSchedule(c).task, id: A }), catchUp(1));
   c.accepts(cancel('a'), submit('b'), setQueue('work', { maxPending: 1 }), catchUp(2));
-  t.match(getSchedule(c), { skipped: 2, waitingRuns: [] }, 'other tasks make no run wait');
+  t.match(
+    getSchedule(c),
+    { skipped: 1, waitingRuns: [runOf(2).dueAt] },
+    'a run waits for room, but not for the key of another task',
+  );
+  c.accepts(cancel('b'), catchUp(2));
+  t.match(getSchedule(c), { submitted: 2, rejection: null });
 });
 
 t.test('no run overlaps one from before the schedule forbade that', async (t) => {

@@ -454,8 +454,10 @@ export const NEW_STATUS = {
   closing: null as { readonly state: FinishedState; readonly nodeId: NodeId | null } | null,
   /** With `unique.maxWait`: when the first of the tasks that it has replaced was submitted, or 0. */
   debouncedSince: 0 as ClusterTime,
-  /** The submitted values of the options that an update or `unique.maxWait` has changed, or null. */
-  original: null as Pick<TaskSpecOptions, 'priority' | 'runAt' | 'delay'> | null,
+  /** The submitted values of the options that an update, `unique.maxWait` or a restore has changed. */
+  original: null as
+    | (Pick<TaskSpecOptions, 'priority' | 'runAt' | 'delay'> & { readonly group?: string })
+    | null,
   ...TASK_TIMES,
   /** Its index among finished tasks; 0 while it is unfinished. */
   finishedSeq: 0,

@@ -14,7 +14,8 @@ import { FinishedPack } from '../../cluster/state/finished-pack.js';
 import type { Token } from '../../model/access.js';
 import type { Task } from '../../model/model.js';
 import { DEFAULT_SETTINGS } from '../../model/settings.js';
-import { withStatus } from '../../model/spec.js';
+import { createTask, withOptions, withStatus } from '../../model/spec.js';
+import { type QueueRecord, schedulingQueueOf } from '../../model/queue.js';
 import { NEW_HISTORY } from '../../model/stored-history.js';
 import { FIRST_VERSION } from '../../model/versions.js';
 import type { Backup } from './file.js';
@@ -28,11 +29,17 @@ const hasSteps = ({ status }: Task): boolean =>
 /** The version that each service with a rollout in progress is getting. */
 type Rollouts = ReadonlyMap<string, number>;
 
+interface OtherRecords {
+  readonly rollouts?: Rollouts;
+  readonly orderedQueues?: ReadonlySet<string>;
+}
+
 /**
  * Reads what `convertRecord` must know of other records. Rejects with `backupHasSteps` if a task
  * would have to continue under the old rules of steps.
  */
-export async function prepareConversion(backup: Backup): Promise<Rollouts> {
+export async function prepareConversion(backup: Backup): Promise<OtherRecords> {
+  const orderedQueues = new Set<string>();
   const rollouts = new Map<string, number>();
   const reader = new ChunkReader(backup.header.clusterId, backup.header.meta);
   const ids: string[] = [];
@@ -41,9 +48,12 @@ export async function prepareConversion(backup: Backup): Promise<Rollouts> {
       if (key.startsWith(SERVICES.range.gte)) {
         const { id, version, rollout } = codec.decodeRecord<Service>(value, key);
         if (rollout.state === 'progressing') rollouts.set(id, version);
+      } else if (key.startsWith(codec.rangeOf('q').gte)) {
+        const { name, settings } = codec.decodeRecord<QueueRecord>(value, key);
+        if (settings?.ordered) orderedQueues.add(name);
       } else if (key.startsWith(codec.UNFINISHED_RANGE.gte))
         for (const task of codec.decodePack(value)) if (hasSteps(task)) ids.push(task.id);
-  if (ids.length === 0) return rollouts;
+  if (ids.length === 0) return { rollouts, orderedQueues };
   const more = ids.length > MAX_NAMED ? ` and ${ids.length - MAX_NAMED} more` : '';
   throw new BackupError(
     'backupHasSteps',
@@ -56,7 +66,7 @@ export function convertRecord(
   key: string,
   value: Uint8Array,
   managers: readonly string[],
-  rollouts: Rollouts = new Map(),
+  { rollouts = new Map(), orderedQueues = new Set() }: OtherRecords = {},
 ): Uint8Array {
   if (key === codec.META_KEY) {
     const meta = codec.decodeMeta(value);
@@ -83,7 +93,26 @@ export function convertRecord(
       .map((version) => convertHold(version, service, rollouts));
     return codec.encodeRecord(withPlaces({ ...service, versions }));
   }
+  if (key.startsWith(codec.UNFINISHED_RANGE.gte) && orderedQueues.size > 0)
+    return codec.encodeUnfinishedPack(
+      codec.decodePack(value).map((task) => keepUnordered(task, orderedQueues)),
+    );
   return key.startsWith(codec.FINISHED_RANGE.gte) ? discardSteps(value) : value;
+}
+
+/**
+ * In 0.3.0, `ordered` did not apply to tasks without a group, so they may wait for later ones, or for
+ * months. Each gets a group of its own. A repeat of its submit still matches `original`.
+ */
+function keepUnordered(task: Task, orderedQueues: ReadonlySet<string>): Task {
+  const { id, options, own, submitted, queuedSeq, status } = task;
+  if (own.group !== '' || !orderedQueues.has(schedulingQueueOf(task))) return task;
+  const { runAt, delay, group } = own;
+  const original = { priority: options.priority, runAt, delay, ...status.original, group };
+  return createTask(withOptions(task, { group: id }), submitted, queuedSeq, {
+    ...status,
+    original,
+  });
 }
 
 /** A finished task only remembers that it had steps, so that a plain retry does not repeat them. */

@@ -88,7 +88,7 @@ export async function restore(
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
   const isOld = backup.header.format === FORMAT_OF_0_3;
-  const rollouts = isOld ? await prepareConversion(backup) : undefined;
+  const others = isOld ? await prepareConversion(backup) : undefined;
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? randomString(random, 20) : originId;
@@ -146,8 +146,7 @@ export async function restore(
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { cas, own: null });
   const managers = oldBook.managers.map((manager) => manager.name);
-  const mapValue = (key: string, value: Uint8Array) =>
-    convertRecord(key, value, managers, rollouts);
+  const mapValue = (key: string, value: Uint8Array) => convertRecord(key, value, managers, others);
   const entries = () =>
     createTimelineEntries(
       { after: meta.index, term: newTerm, self, book },

@@ -170,17 +170,16 @@ export class EmbeddedAgent {
     }
   }
 
-  async #takeTurn({ isKeeper, volumes }: VolumesTurn): Promise<void> {
+  async #takeTurn({ share, volumes }: VolumesTurn): Promise<void> {
     if (this.#isTakingTurn) return;
     this.#isTakingTurn = true;
     try {
       const [{ directory }] = await Promise.all([this.running.serving, this.started]);
-      if (isKeeper)
-        await this.#controls.openVolumes(
-          volumes ?? findVolumesDir(directory),
-          volumes !== undefined,
-        );
-      else await this.#controls.closeVolumes();
+      await this.#controls.shareVolumes(
+        volumes ?? findVolumesDir(directory),
+        volumes !== undefined,
+        share,
+      );
     } catch (error) {
       const { message } = error as Error;
       if (this.#shares.size > 0 && message !== this.#lastTurnError)

@@ -1,29 +1,30 @@
 import { existsSync } from 'node:fs';
 import { LocalTransport } from '../client/local-transport.js';
 import type { RunningManager } from '../manager/manager.js';
-import { chooseVolumeKeeper } from '../manager/volume-turns.js';
+import { VolumeTurns } from '../manager/volume-turns.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { readNodeId } from '../worker/identity.js';
 import { getNodeFolder, readAccess } from './files.js';
+import type { VolumePlan } from './messages.js';
 
 const RETRY_MS = 500;
 const TIMEOUT_MS = 5000;
-/** How long a node keeps the volumes while it and another both have tasks for them. */
-const TURN_MS = 5000;
+/** For this long after a start or a join, the registration of a node may still be on its way. */
+const SETTLE_MS = 5000;
 
 /** The other agents of the directory. */
 export interface Joiners {
   readonly isEmpty: () => boolean;
   /** Resolves when the next one connects. */
   readonly next: () => Promise<void>;
-  /** Tells all agents, this one too, the number of the node that must have the volumes. */
-  readonly announceKeeper: (nodeNumber: number) => void;
+  /** Tells all agents, this one too. */
+  readonly announce: (plan: VolumePlan) => void;
 }
 
 /**
- * The agents of a directory have one directory for volumes, whose lock one worker holds at a time: the
- * keeper. This chooses it, and moves the volumes to its node. The cluster refuses that until the keeper
- * has declared them, and while an attempt may still run on them.
+ * The agents of a directory have one directory for volumes. One worker at a time holds the lock of a
+ * volume: its keeper. This chooses the keepers, and moves each volume to that node. The cluster refuses
+ * that until the keeper has declared the volume, and while an attempt may still run on it.
  */
 export async function inheritVolumes(
   manager: RunningManager,
@@ -37,8 +38,9 @@ export async function inheritVolumes(
     manager.local.connect((response) => transport.onResponse(response)),
     systemClock,
   );
-  let turn = { number: ownNumber, startedAt: systemClock.nowMs() };
-  joiners.announceKeeper(ownNumber);
+  const turns = new VolumeTurns();
+  let settlesAt = systemClock.nowMs() + SETTLE_MS;
+  let lastPlan = '';
   const catchUp = () =>
     replica.read().then(
       () => true,
@@ -50,31 +52,44 @@ export async function inheritVolumes(
     const ids: (string | null)[] = [];
     while (existsSync(getFolder(ids.length + 1))) ids.push(readNodeId(getFolder(ids.length + 1)));
     const nodes = ids.map((id) => [...state.nodes.values()].find((each) => each.id === id));
-    const listOthers = () =>
-      [...nodes.slice(turn.number), ...nodes.slice(0, turn.number - 1)].flatMap(
-        (each) => each ?? [],
-      );
-    const last = nodes[turn.number - 1];
-    const isOver = systemClock.nowMs() - turn.startedAt > TURN_MS;
-    const number =
-      joiners.isEmpty() || last?.state !== 'ready'
-        ? ownNumber
-        : nodes.indexOf(chooseVolumeKeeper(state, last, listOthers(), isOver)) + 1;
-    if (number !== turn.number) turn = { number, startedAt: systemClock.nowMs() };
-    const { id: node, volumes: declared } = nodes[number - 1] ?? {};
+    const own = nodes[ownNumber - 1];
+    if (own === undefined) continue;
+    const live = joiners.isEmpty()
+      ? [own]
+      : nodes.flatMap((node) => (node?.state === 'ready' ? node : []));
+    const all = [...state.volumes.byKey.values()].filter(({ nodeId }) => ids.includes(nodeId));
+    const volumes = all.filter((each) => each.state !== 'deleting');
+    const keepers = turns.choose(state, volumes, live, own, systemClock.nowMs());
+    const plan: VolumePlan = {
+      keepers: [...keepers].map(([name, node]) => [name, nodes.indexOf(node) + 1]),
+      deleted: all
+        .filter(
+          (each) =>
+            each.state === 'deleting' &&
+            !live.some(
+              (node) => node.id === each.nodeId && node.volumes?.some(({ id }) => id === each.id),
+            ),
+        )
+        .map(({ name, id }) => ({ name, id })),
+      isOpen: own.volumes !== null,
+    };
+    const left = volumes.filter(({ name }) => !keepers.get(name)?.readyVolumes.includes(name));
+    const isSettled =
+      left.length === 0 &&
+      live.every((node) => node.volumes !== null) &&
+      systemClock.nowMs() > settlesAt &&
+      JSON.stringify(plan) === lastPlan;
+    lastPlan = JSON.stringify(plan);
     // Each announcement makes the workers take one step.
-    if (!declared || listOthers().some((each) => each.state === 'ready' && each.volumes !== null))
-      joiners.announceKeeper(number);
-    if (!declared || node === undefined) continue;
-    const left = [...state.volumes.byName.values()].filter(
-      ({ nodeId }) => nodeId !== node && ids.includes(nodeId),
-    );
-    // Early in a turn, the node's last registration may still be on its way.
-    const isSettled = left.length === 0 && isOver && last?.id === node;
-    if (isSettled && joiners.isEmpty()) await joiners.next();
-    transport.setToken(readAccess(config.directory)?.token ?? '');
+    if (!isSettled) joiners.announce(plan);
+    else if (joiners.isEmpty()) {
+      await joiners.next();
+      settlesAt = systemClock.nowMs() + SETTLE_MS;
+    }
+    if (left.length > 0) transport.setToken(readAccess(config.directory)?.token ?? '');
     for (const { name, id, generation = 0 } of left) {
-      const copy = declared.find((each) => each.name === name && each.id === id);
+      const { id: node, volumes: declared } = keepers.get(name) ?? own;
+      const copy = declared?.find((each) => each.name === name && each.id === id);
       if (copy === undefined || (copy.generation ?? 0) < generation) continue;
       // After a crash of its writer, the volume itself looks like a copy that was made too early.
       const input = {

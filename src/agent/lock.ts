@@ -16,7 +16,7 @@ import { ignoreInGit } from '../shared/git-ignore.js';
 import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
 import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
-import type { ManagerInfo, ManagerSetup } from './messages.js';
+import type { ManagerInfo, ManagerSetup, VolumePlan } from './messages.js';
 
 /** A file watcher may start the next process while the previous one is still ending. */
 const LOCK_WAIT_MS = 2000;
@@ -32,7 +32,7 @@ export type HolderMessage =
       readonly flags: ManagerSetup['flags'];
       readonly volumes: string | undefined;
     }
-  | { readonly type: 'keeper'; readonly nodeNumber: number }
+  | { readonly type: 'volumes'; readonly plan: VolumePlan }
   | { readonly type: 'metrics'; readonly text: string };
 
 export interface Sharing {

@@ -5,6 +5,7 @@ import type { ThreadData } from '../worker/connection/thread.js';
 import type { LogLevel } from '../shared/logger.js';
 import type { ManagerOptions } from '../manager/options.js';
 import type { AgentAccess } from './files.js';
+import type { VolumeShare } from '../worker/volumes/volume-locks.js';
 
 export interface ManagerSetup {
   readonly flags: ManagerOptions;
@@ -45,9 +46,19 @@ export const differentAgent = ({ directory, name, address }: ManagerInfo): Stora
     `The data directory ${directory} is in use by the agent ${name} at ${address}. To join it, give the same name, listen and initialCluster. To change them, stop it first.`,
   );
 
-/** Says whether this process must open or close the volumes. It is repeated until that is done. */
+/** Which process must have which volume. It is repeated until that is so. */
+export interface VolumePlan {
+  /** The name of each volume, and the number of its node. */
+  readonly keepers: readonly (readonly [string, number])[];
+  /** The deleted volumes that no process has. */
+  readonly deleted: VolumeShare['deleted'];
+  /** Whether the process with the manager could open the directory. The others wait for that. */
+  readonly isOpen: boolean;
+}
+
+/** The part of this process in a plan. */
 export interface VolumesTurn {
-  readonly isKeeper: boolean;
+  readonly share: VolumeShare;
   /** Their directory, if the user has chosen one. */
   readonly volumes: string | undefined;
 }

@@ -13,7 +13,13 @@ import { getAgentFolder, toRealPath, unmarkServing } from './files.js';
 import { recordInstallation } from './installed.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
 import { differentAgent } from './messages.js';
-import type { AgentMessage, ManagerInfo, ManagerMessage, ThreadSetup } from './messages.js';
+import type {
+  AgentMessage,
+  ManagerInfo,
+  ManagerMessage,
+  ThreadSetup,
+  VolumePlan,
+} from './messages.js';
 import { toAgentFlags } from './settings.js';
 import { StoredFlags } from './stored-flags.js';
 
@@ -100,9 +106,10 @@ export class AgentThread {
           new Promise((resolve) => {
             this.#onJoiner = resolve;
           }),
-        announceKeeper: (nodeNumber) => {
-          this.#onKeeper(nodeNumber);
-          for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'keeper', nodeNumber });
+        announce: (plan) => {
+          this.#onPlan(plan, true);
+          if (plan.isOpen)
+            for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'volumes', plan });
         },
       },
       isTakeover,
@@ -154,7 +161,7 @@ export class AgentThread {
     directory: string,
   ): Promise<void> {
     if (message.type === 'metrics') return this.#sendMetrics(message.text);
-    if (message.type === 'keeper') return this.#onKeeper(message.nodeNumber);
+    if (message.type === 'volumes') return this.#onPlan(message.plan, false);
     this.#volumes = message.volumes;
     const { info } = message;
     const { name = info.name } = this.#flags;
@@ -176,12 +183,10 @@ export class AgentThread {
     this.#requestMetrics();
   }
 
-  #onKeeper(nodeNumber: number): void {
-    this.#post({
-      type: 'volumes',
-      isKeeper: nodeNumber === this.#nodeNumber,
-      volumes: this.#volumes,
-    });
+  #onPlan({ keepers, deleted }: VolumePlan, isOwner: boolean): void {
+    const keeps = new Map(keepers.map(([name, number]) => [name, number === this.#nodeNumber]));
+    const share = { isOwner, keeps, deleted: isOwner ? deleted : [] };
+    this.#post({ type: 'volumes', share, volumes: this.#volumes });
   }
 
   async #takeNode(directory: string): Promise<number> {

@@ -11,7 +11,7 @@ import type { ManagerInfo } from './messages.js';
 
 /** What a worker needs from its agent. It can be sent to another process as JSON. */
 export interface WorkerSetup extends ManagerInfo {
-  /** Null while another agent has the manager, and with it the volumes. */
+  /** Null while another agent has the manager, which then names the directory. */
   readonly volumesDir: string | null;
   /** 1, unless another process serves that node of the directory. */
   readonly nodeNumber: number;

@@ -15,6 +15,7 @@ import type { WorkerCredentials } from './connection/keys.js';
 import type { ConnectionPort } from './connection/port.js';
 import type { Resources } from '../model/model.js';
 import type { VolumeStore } from './resources/volume-store.js';
+import type { VolumeShare } from './volumes/volume-locks.js';
 
 /** The options of a worker. */
 export interface WorkerOptions {
@@ -141,7 +142,7 @@ export interface Embedding {
   ) => ConnectionPort;
   /** For agents: called when the worker has loaded its handlers. */
   readonly onControls?: (controls: WorkerControls) => void;
-  /** Whether the worker of another process may have the directory for volumes for a while. */
+  /** Set if it locks each volume. Returns whether another process may still own their directory. */
   readonly sharesVolumes?: () => boolean;
 }
 
@@ -155,10 +156,11 @@ export interface WorkerControls {
   addHandlers(options: HandlerOptions): Promise<RemoveHandlers>;
   /** Removes the handlers that the worker was created with. */
   readonly removeHandlers: RemoveHandlers;
-  /** Gives volumes to a worker that has none. `isGiven` is true if the user has chosen `path`. */
-  openVolumes(path: string, isGiven: boolean): Promise<void>;
-  /** Takes no more tasks with volumes, and frees their directory unless such a task still runs. */
-  closeVolumes(): Promise<void>;
+  /**
+   * Takes and frees volumes in `path`, as far as running tasks allow that now. `isGiven` is true if the
+   * user has chosen it.
+   */
+  shareVolumes(path: string, isGiven: boolean, share: VolumeShare): Promise<void>;
 }
 
 /** Whether it is a name or an IP address, without a port or brackets. */

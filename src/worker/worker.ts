@@ -113,8 +113,6 @@ export class Worker {
   readonly #claims: DeviceClaims;
   #secrets: Secrets | null = null;
   readonly #volumes: Volumes;
-  /** False while it leaves its volumes to another worker. */
-  #offersVolumes = true;
   #openingVolumes: Promise<void> | null = null;
   readonly #events: WorkerEmitter;
   readonly #closeExecutors: () => void;
@@ -234,6 +232,7 @@ export class Worker {
     this.#events = new WorkerEmitter(this.#logger);
     this.#logs = new TaskLogs(this.#clock, this.#logger);
     this.#volumes = new Volumes({
+      isShared: options.embedded?.sharesVolumes !== undefined,
       execUser,
       clock: this.#clock,
       logger: this.#logger,
@@ -301,7 +300,7 @@ export class Worker {
         capacity: this.#capacity,
         devices: this.#devices.allocatable,
         secrets: this.#secrets?.names ?? [],
-        ...(this.#offersVolumes && this.#volumes.declared && { volumes: this.#volumes.declared }),
+        ...(this.#volumes.declared && { volumes: this.#volumes.declared }),
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.
@@ -419,25 +418,17 @@ export class Worker {
     this.#options.embedded?.onControls?.({
       addHandlers: (options) => this.#addHandlers(sets, options),
       removeHandlers: (options) => this.#removeHandlers(sets, first, options),
-      openVolumes: async (path, isGiven) => {
-        if (this.#stopping !== null) return;
-        if (this.#volumes.declared === null) {
-          const opening = this.#openVolumes(path, isGiven, true);
-          // A worker that stops meanwhile must wait, to free the directory.
-          this.#openingVolumes = opening.catch(() => {});
-          await opening;
-        } else if (this.#offersVolumes) return;
-        this.#offersVolumes = true;
+      shareVolumes: async (path, isGiven, share) => {
+        await this.#volumes.setShare(path, share, {
+          register: () => this.#updateSpec(),
+          listUsed: () => this.#attempts.listVolumes(),
+        });
+        if (this.#stopping !== null || this.#volumes.declared !== null) return;
+        const opening = this.#openVolumes(path, isGiven, true);
+        // A worker that stops meanwhile must wait, to free the directory.
+        this.#openingVolumes = opening.catch(() => {});
+        await opening;
         if (this.#volumes.declared !== null) this.#session.reregister();
-      },
-      closeVolumes: async () => {
-        if (this.#volumes.declared === null) return;
-        if (this.#offersVolumes) {
-          this.#offersVolumes = false;
-          await this.#updateSpec();
-        }
-        if (!this.#attempts.usesVolumes && !this.#volumes.generations.hasWriters)
-          await this.#volumes.close();
       },
     });
   }

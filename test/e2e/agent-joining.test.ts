@@ -133,6 +133,35 @@ t.test('the volumes go to the process that has the handler, but not during a tas
   await waitFor('the deletion', () => !existsSync(join(worker.volumes, 'notes')));
 });
 
+t.test('a long task keeps only its own volume, which later joins another', async (t) => {
+  const dataDir = join(temporary(t), 'data');
+  let finish = null as (() => void) | null;
+  const handlers = defineHandlers({
+    hold: () =>
+      new Promise<void>((resolve) => {
+        finish = resolve;
+      }),
+    write: (_, { volumes }) => appendFileSync(join(volumes['notes'] as string, 'file'), 'w'),
+  });
+  const { client, close } = await startAgent({ dataDir, handlers } as AgentOptions);
+  t.teardown(() => close({ timeout: 0 }));
+  const run = (handler: string, ...names: string[]) =>
+    client.run(handler, 'a', {
+      volumes: names.map((name) => ({ name })),
+      maxAttempts: 1,
+      signal: AbortSignal.timeout(60_000),
+    });
+  await run('write', 'notes');
+  const holding = run('hold', 'long');
+  await waitFor('the handler', () => finish !== null);
+  await startApp(t, { dataDir }).ask('node');
+  t.equal(await run('append', 'notes'), 'wa');
+  const both = run('append', 'notes', 'long');
+  finish?.();
+  await holding;
+  t.equal(await both, 'waa');
+});
+
 t.test('an agent with TLS is joined, but not at another address or by another user', async (t) => {
   const dataDir = temporary(t);
   const listen = `127.${process.pid % 250}.2.1:${await freePort(new Set(), null)}`;

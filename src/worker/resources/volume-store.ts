@@ -26,8 +26,8 @@ import {
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
 export interface VolumeStore {
-  /** Sorted by name. */
-  list(): DeclaredVolume[];
+  /** Sorted by name. A volume that `accepts` rejects is neither listed nor touched. */
+  list(accepts?: (name: string) => boolean): DeclaredVolume[];
   /** The volume of this name, or null. */
   read(name: string): DeclaredVolume | null;
   /** Durably stores the generation of a volume that is here, and its cluster unless it has one. */
@@ -43,6 +43,8 @@ const NAME = new RegExp(VOLUME_NAME_PATTERN);
 const ID = new RegExp(VOLUME_ID_PATTERN);
 /** Begins the name of a directory that is not a volume yet, or not any more. */
 const TEMPORARY = '.tmp-';
+/** For this long, another process may be creating a volume in such a directory. */
+const IN_USE_MS = 60_000;
 
 /** Files are listed in slices, between which the worker does its other work. */
 const FILES_PER_SLICE = 256;
@@ -61,19 +63,23 @@ export class VolumeDirectory implements VolumeStore {
   /** The listings that are under way, by the name of the volume. */
   readonly #listings = new Map<string, { steps: Generator<void, void>; timer: Timer }>();
 
-  /** The caller must hold the directory's lock. */
-  constructor(path: string, logger: Logger, clock: Clock) {
+  /** Removes leftovers. Without `isShared`, the caller must hold the directory's lock. */
+  constructor(path: string, logger: Logger, clock: Clock, isShared = false) {
     this.#clock = clock;
     this.#path = resolve(path);
     this.#logger = logger;
+    const mayBeInUse = (name: string): boolean =>
+      isShared &&
+      (fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0) >
+        clock.wallMs() - IN_USE_MS;
     for (const name of fs.readdirSync(path))
-      if (name.startsWith(TEMPORARY)) this.#remove(join(path, name));
+      if (name.startsWith(TEMPORARY) && !mayBeInUse(name)) this.#remove(join(path, name));
   }
 
-  list(): DeclaredVolume[] {
+  list(accepts = (_name: string) => true): DeclaredVolume[] {
     const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
     return names.flatMap((name) => {
-      if (!NAME.test(name) || this.#readId(name) === '') return [];
+      if (!NAME.test(name) || this.#readId(name) === '' || !accepts(name)) return [];
       if (!this.#listings.has(name)) this.#continueListing(name);
       return this.read(name) ?? [];
     });
@@ -83,7 +89,7 @@ export class VolumeDirectory implements VolumeStore {
     const names = [...this.#listings.keys()];
     for (const name of names) {
       this.#continueListing(name, FILES_AT_CLOSE / names.length);
-      this.#endListing(name);
+      this.endListing(name);
     }
   }
 
@@ -96,7 +102,7 @@ export class VolumeDirectory implements VolumeStore {
   }
 
   mark(volume: DeclaredVolume): void {
-    this.#endListing(volume.name);
+    this.endListing(volume.name);
     writeMarks(join(this.#path, volume.name), volume);
     this.#continueListing(volume.name);
   }
@@ -142,7 +148,8 @@ export class VolumeDirectory implements VolumeStore {
     }
   }
 
-  #endListing(name: string): void {
+  /** The next worker that has the volume begins its listing again. */
+  endListing(name: string): void {
     const listing = this.#listings.get(name);
     listing?.timer.cancel();
     listing?.steps.return();

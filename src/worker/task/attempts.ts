@@ -292,8 +292,11 @@ export class Attempts {
     if (hasInstance) await this.#options.replacements.run(this.#idle());
   }
 
-  get usesVolumes(): boolean {
-    return [...this.#byEpoch.values()].some(({ assignment }) => assignment.volumes?.length);
+  /** The names of the volumes that its attempts use. */
+  listVolumes(): string[] {
+    return [...this.#byEpoch.values()]
+      .flatMap(({ assignment }) => assignment.volumes ?? [])
+      .map(({ name }) => name);
   }
 
   /** Stops watching the attempts that close() has left running. */

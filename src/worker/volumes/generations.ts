@@ -30,8 +30,8 @@ export class Generations {
     };
   }
 
-  get hasWriters(): boolean {
-    return this.#open.size > 0;
+  hasWriter(name: string): boolean {
+    return [...this.#open.values()].some(({ volume }) => volume.name === name);
   }
 
   /** What the next report must carry, if anything. */

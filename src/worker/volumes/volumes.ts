@@ -1,6 +1,6 @@
 import { toLocalName } from '../../model/application.js';
-import { existsSync, readdirSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, realpathSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { pause } from '../../client/retry.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -22,6 +22,7 @@ import {
   stoppedOutcome,
 } from '../executors/executor.js';
 import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
+import { createOwnDirectory } from '../../../system/root-directory.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { findOrphanedVariables } from '../resources/processes.js';
 import {
@@ -33,6 +34,7 @@ import {
 } from '../resources/volume-store.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { Generations } from './generations.js';
+import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
 
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
 const SCAN_MS = 5000;
@@ -40,9 +42,18 @@ const ORPHAN_POLL_MS = 200;
 /** By then the reaper has killed the programs of a killed worker (executors/exec/reaper.ts). */
 const REAPED_MS = 6000;
 
-export class VolumesLockedError extends Error {}
+export class VolumesLockedError extends Error {
+  constructor() {
+    super('another worker uses it');
+  }
+}
+
+const toRealPath = (path: string): string =>
+  existsSync(path) ? realpathSync(path) : resolve(path);
 
 export interface VolumesOptions {
+  /** Whether the other processes of an embedded agent may have some volumes of the directory. */
+  readonly isShared?: boolean;
   readonly execUser: ExecUser | null;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -61,6 +72,12 @@ export class Volumes {
   readonly #writers = new DirectoryLocks();
   #store: VolumeStore | null = null;
   #lock: FolderLock | null = null;
+  /** Null unless a shared directory is open. */
+  #locks: VolumeLocks | null = null;
+  /** The directory that is open, or that `openOnDemand` waits for. */
+  #path: string | null = null;
+  #share: VolumeShare = { isOwner: true, keeps: new Map(), deleted: [] };
+  #taking: Promise<unknown> = Promise.resolve();
   #timer: Timer | null = null;
   /** Opens the directory, or null unless `openOnDemand` is waiting for that. */
   #openDeferred: (() => Promise<void>) | null = null;
@@ -78,15 +95,95 @@ export class Volumes {
    */
   async open(source: string | VolumeStore, isSupervised: boolean): Promise<void> {
     if (typeof source === 'string') {
-      const path = join(source, '.lock');
-      const wasKilled = existsSync(path) && readdirSync(path).length > 0;
-      if (wasKilled && !isSupervised) this.#reapedAt = this.#options.clock.nowMs() + REAPED_MS;
-      this.#lock = await lockFolder(path);
-      if (this.#lock === null) throw new VolumesLockedError('another worker uses it');
-    }
-    const { logger, clock } = this.#options;
-    this.#store = typeof source === 'string' ? new VolumeDirectory(source, logger, clock) : source;
+      const { logger, clock, isShared } = this.#options;
+      const { isOwner } = this.#share;
+      const onKilled = (): void => {
+        if (!isSupervised) this.#reapedAt = clock.nowMs() + REAPED_MS;
+      };
+      if (isOwner && isUnreleased(join(source, '.lock'))) onKilled();
+      if (!isShared && (await hasLockedVolume(source))) throw new VolumesLockedError();
+      if (!isOwner) createOwnDirectory(source, 0o711);
+      else if (!(await this.#lockDirectory(source))) throw new VolumesLockedError();
+      this.#path = resolve(source);
+      this.#store = new VolumeDirectory(source, logger, clock, isShared);
+      if (isShared) this.#locks = new VolumeLocks(this.#path, onKilled);
+      await this.#take(this.#list().lacking);
+    } else this.#store = source;
     this.#scan(false);
+  }
+
+  async #lockDirectory(path: string): Promise<boolean> {
+    this.#lock ??= await lockFolder(join(path, '.lock'));
+    return this.#lock !== null;
+  }
+
+  /**
+   * Takes the volumes of its share that are free, and frees the others unless they are in use. It
+   * closes a directory other than `path` once that is unused. `worker.register` must resolve
+   * when the cluster has stored what is declared, and `worker.listUsed` names the volumes of attempts.
+   */
+  async setShare(
+    path: string,
+    share: VolumeShare,
+    worker: { register(): Promise<void>; listUsed(): string[] },
+  ): Promise<void> {
+    const isMoving = this.#path !== null && toRealPath(this.#path) !== toRealPath(path);
+    const keeps = isMoving ? new Map(this.#locks?.names.map((name) => [name, false])) : share.keeps;
+    this.#share = { ...share, keeps, isOwner: share.isOwner && !isMoving };
+    if (!isMoving && existsSync(path)) await this.#openDeferred?.();
+    const [locks, store] = [this.#locks, this.#store];
+    if (locks !== null && store instanceof VolumeDirectory) {
+      if (this.#share.isOwner) await this.#inTurn(() => this.#lockDirectory(path));
+      this.change({ create: [], delete: share.deleted });
+      const isIdle = (name: string) =>
+        !worker.listUsed().includes(name) && !this.generations.hasWriter(name);
+      const leaving = locks.names.filter((name) => keeps.get(name) === false && isIdle(name));
+      // Until then, the cluster may assign further tasks with these volumes.
+      if (leaving.length > 0) await worker.register();
+      for (const name of leaving.filter(isIdle)) {
+        store.endListing(name);
+        await locks.release(name);
+      }
+    }
+    if (!isMoving || locks?.names.length) return;
+    await this.close();
+    this.#share = share;
+  }
+
+  /** The volumes that it may declare, and the names of those that it must lock first. */
+  #list() {
+    const { keeps, isOwner } = this.#share;
+    const lacking: string[] = [];
+    const declared = this.#store?.list((name) => {
+      if (this.#locks?.has(name) ?? true) return keeps.get(name) !== false;
+      if (keeps.get(name) ?? isOwner) lacking.push(name);
+      return false;
+    });
+    return { declared: declared ?? null, lacking };
+  }
+
+  /** Resolves to whether it has locked any of these volumes. */
+  #take(names: readonly string[]): Promise<boolean> {
+    return this.#inTurn(async (locks) => {
+      let hasTaken = false;
+      for (const name of names)
+        try {
+          if (await locks.take(name)) hasTaken = true;
+        } catch (error) {
+          this.#options.logger.log(
+            'warn',
+            `cannot lock volume ${name}: ${(error as Error).message}`,
+          );
+        }
+      return hasTaken;
+    });
+  }
+
+  /** Takes locks in a shared directory one call at a time, so that `close` can wait for them. */
+  #inTurn(take: (locks: VolumeLocks) => Promise<boolean>): Promise<boolean> {
+    const result = this.#taking.then(() => this.#locks !== null && take(this.#locks));
+    this.#taking = result.catch(() => {});
+    return result;
   }
 
   /** Calls `open` as soon as the directory `path` exists, or a volume must be created in it. */
@@ -94,6 +191,7 @@ export class Volumes {
     if (existsSync(path)) return open();
     const { clock, logger, onChange } = this.#options;
     this.declared = [];
+    this.#path = resolve(path);
     this.#openDeferred = () =>
       (this.#opening ??= open()
         .catch(({ message }: Error) => {
@@ -119,6 +217,13 @@ export class Volumes {
     this.#store = null;
     this.#timer?.cancel();
     this.declared = null;
+    this.#path = null;
+    const locks = this.#locks;
+    this.#locks = null;
+    if (locks !== null) {
+      await this.#taking;
+      for (const name of locks.names) await locks.release(name);
+    }
     const lock = this.#lock;
     this.#lock = null;
     await lock?.release();
@@ -128,12 +233,15 @@ export class Volumes {
     if (changes.create.length > 0) void this.#openDeferred?.().then(() => this.change(changes));
     const store = this.#store;
     if (store === null) return;
+    for (const { name } of this.#locks === null ? [] : changes.create)
+      this.#share.keeps.set(name, true);
     let hasFailed = false;
     for (const action of ['delete', 'create'] as const)
       for (const volume of changes[action])
         try {
           if ((this.#findOwn(volume) === null) === (action === 'create'))
             store[action](this.#withCluster(volume));
+          if (store.read(volume.name) === null) void this.#locks?.release(volume.name);
         } catch (error) {
           hasFailed = true;
           const { message } = error as Error;
@@ -175,7 +283,12 @@ export class Volumes {
     const { clock, logger, onChange } = this.#options;
     const before = this.declared;
     try {
-      this.declared = this.#store?.list() ?? null;
+      const { declared, lacking } = this.#list();
+      this.declared = declared;
+      if (lacking.length > 0)
+        void this.#take(lacking).then(
+          (hasTaken) => hasTaken && this.#store && this.#scan(registersNext),
+        );
     } catch (error) {
       logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
     }
@@ -272,7 +385,7 @@ export class Volumes {
     signal: AbortSignal,
     onWaiting: (reason: string) => void,
   ): Promise<void> {
-    if (this.#lock === null || written.length === 0) return;
+    if (this.#path === null || written.length === 0) return;
     // A supervisor's name is split at spaces, also within a path.
     const own = written.map((each) => `=${this.#store?.find(each)?.split(' ')[0]}`);
     const isOwn = (variable: string) => own.some((each) => variable.endsWith(each));
@@ -289,7 +402,7 @@ export class Volumes {
     const found = [];
     for (const volume of volumes) {
       const path = this.#store?.find(volume) ?? null;
-      const own = this.#findOwn(volume);
+      const own = this.#locks?.has(volume.name) === false ? null : this.#findOwn(volume);
       if (path === null || own === null || generationOf(own) < generationOf(volume)) {
         if (this.#store !== null) this.#scan(false);
         return `volume ${volume.name} ${own === null ? 'is not on this node any more' : 'was replaced by an outdated copy'}`;

@@ -1,9 +1,11 @@
-import { stat } from 'node:fs/promises';
+import { access, constants, stat } from 'node:fs/promises';
+import { pause } from '../../../client/retry.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { WallTime } from '../../../model/time.js';
 import type { AttemptOutput } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';
-import { type OutputFrame, readFrames } from './log-frames.js';
+import { type LogLine, type OutputFrame, readFrames } from './log-frames.js';
+import { readPodmanLog } from './podman-log.js';
 
 /** The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data. */
 export const LOG_CONFIG = {
@@ -18,6 +20,7 @@ const MAX_UNROTATED_BYTES = 15e6;
 const LINE_OVERHEAD_BYTES = 32;
 /** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
 const LINE_PART_BYTES = 16_384;
+const LOG_POLL_MS = 200;
 const LINE_FEED = Buffer.from('\n');
 
 /**
@@ -117,12 +120,46 @@ export class ContainerOutput {
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
   }
 
-  /** Podman replaces a full log by an empty file, which only the age of that file shows. */
-  async #hasNewLogFile(id: string): Promise<boolean> {
-    if (!(await this.#docker.isPodman())) return false;
+  /** Returns null if Podman's file cannot be read, or does not begin with the container's start. */
+  async #openWholeLog(
+    id: string,
+    follow: boolean,
+    signal: AbortSignal,
+  ): Promise<AsyncIterable<LogLine> | null> {
+    if (!(await this.#docker.isPodman())) return this.#readLog(id, { follow }, signal);
     const { LogPath, State } = await this.#docker.inspect(id);
-    const createdAt = (await stat(LogPath).catch(() => null))?.birthtimeMs;
-    return !createdAt || Math.floor(createdAt) > Date.parse(State.StartedAt);
+    const file = await access(LogPath, constants.R_OK)
+      .then(() => stat(LogPath))
+      .catch(() => null);
+    // Podman replaces a full log by an empty file, which only the age of that file shows.
+    if (!file?.birthtimeMs || Math.floor(file.birthtimeMs) > Date.parse(State.StartedAt))
+      return null;
+    return this.#readLogFile(id, LogPath, follow, signal);
+  }
+
+  async *#readLogFile(
+    id: string,
+    path: string,
+    follow: boolean,
+    signal: AbortSignal,
+  ): AsyncGenerator<LogLine> {
+    let isFollowing = follow;
+    const stop = (): void => {
+      isFollowing = false;
+    };
+    const exited = follow ? this.#docker.wait(id) : null;
+    void exited?.then(stop, stop);
+    const waitForMore = async (): Promise<boolean> => {
+      if (isFollowing) await pause(this.#clock, LOG_POLL_MS, signal);
+      signal.throwIfAborted();
+      return isFollowing;
+    };
+    for await (const line of readPodmanLog(path, waitForMore)) {
+      signal.throwIfAborted();
+      this.frames++;
+      yield line;
+    }
+    await exited;
   }
 
   /** Skips what was copied before. Returns false as soon as the log may have been rotated. */
@@ -131,10 +168,10 @@ export class ContainerOutput {
     mode: 'check' | 'follow' | 'copy',
     signal: AbortSignal,
   ): Promise<boolean> {
-    if (await this.#hasNewLogFile(id)) return false;
+    const lines = await this.#openWholeLog(id, mode === 'follow', signal);
+    if (lines === null) return false;
     const offsets = { stdout: 0, stderr: 0 };
     let storedBytes = 0;
-    const lines = this.#readLog(id, { follow: mode === 'follow' }, signal);
     for await (const { stream, bytes, loggedAt } of lines) {
       this.#logBeganAt ??= loggedAt;
       if (storedBytes === 0 && loggedAt !== this.#logBeganAt) return false;
@@ -163,11 +200,7 @@ export class ContainerOutput {
     await this.#copyAttached(stream);
   }
 
-  async *#readLog(
-    id: string,
-    range: LogRange,
-    signal: AbortSignal,
-  ): AsyncGenerator<OutputFrame & { readonly loggedAt: WallTime }> {
+  async *#readLog(id: string, range: LogRange, signal: AbortSignal): AsyncGenerator<LogLine> {
     const inLongLine = { stdout: false, stderr: false };
     this.#lacksLineFeed.clear();
     for await (const frame of readFrames(await this.#docker.logs(id, range, signal))) {

@@ -1,3 +1,4 @@
+import type { WallTime } from '../../../model/time.js';
 import type { OutputStream } from '../exec/launcher.js';
 
 const HEADER_BYTES = 8;
@@ -7,6 +8,11 @@ const MAX_FRAME_BYTES = 1 << 20;
 export interface OutputFrame {
   readonly stream: OutputStream;
   readonly bytes: Buffer;
+}
+
+/** A line of the engine's log, or a part of one. */
+export interface LogLine extends OutputFrame {
+  readonly loggedAt: WallTime;
 }
 
 /**

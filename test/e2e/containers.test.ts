@@ -1,6 +1,14 @@
 /** Tasks in containers of a real engine, on a real worker of a real cluster. */
 import { execSync, spawnSync } from 'node:child_process';
-import { existsSync, mkdtempSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  existsSync,
+  mkdtempSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -415,6 +423,47 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       result: { output: 'alone\n', exitCode: 7 },
     });
     await noneLeft();
+  });
+
+  const onPodman = { skip: ENGINE !== 'podman' && 'it needs TEST_ENGINE=podman' };
+  /** Runs `script`, then waits until `finish` is called, and exits with 0. */
+  const startHeld = async (id: string, script: string, more: Partial<TaskRequest> = {}) => {
+    const mounts = [{ source: mkdtempSync(join(folder, 'gate-')), target: '/in' }] as const;
+    const wait = 'echo held; until [ -e /in/go ]; do sleep 0.1; done';
+    await client.submit(sh(id, `${script}; ${wait}`, more, { mounts: [...mounts] }));
+    await until('it is held', async () => (await readLog(id)).stdout !== '');
+    return {
+      container: engine.docker('ps', '-q', '--no-trunc', '-f', `label=quorate.task=${id}`),
+      finish: (): Promise<TaskView> => {
+        writeFileSync(join(mounts[0].source, 'go'), '');
+        return client.waitFor(id, WAIT);
+      },
+    };
+  };
+
+  await t.test('a line that Podman has half written is not copied yet', onPodman, async (t) => {
+    const { container, finish } = await startHeld('half', 'true');
+    const path = engine.docker('inspect', '-f', '{{.LogPath}}', container);
+    const head = `${new Date().toISOString().slice(0, -1)}000000Z stdout F`;
+    await cluster.kill(cluster.workers.get('n1') as never);
+    appendFileSync(path, `${head} one\n${head} t`);
+    await cluster.startWorker('n1').ready;
+    await until('it is followed', async () => (await readLog('half')).stdout.includes('one'));
+    appendFileSync(path, `wo\n${head} three\n`);
+    await finish();
+    t.same(await readLog('half'), { stdout: 'held\none\ntwo\nthree\n', stderr: '' });
+  });
+
+  await t.test('a kill for lack of memory counts if Podman misses it', onPodman, async (t) => {
+    const bystander = await startHeld('bystander', 'true');
+    const resources = { memoryMiB: 32 };
+    const victim = await startHeld('missed', 'tail /dev/zero | cat', { resources });
+    // Podman learns of the kill from this file, which it does not read before version 5.
+    const marker = join(engine.folder, 'exec', 'persist', victim.container, 'oom');
+    await until('the kill is noted', () => existsSync(marker));
+    rmSync(marker);
+    t.match((await victim.finish()).result, { error: /^outOfMemory: it took more than the 32/ });
+    t.equal((await bystander.finish()).state, 'succeeded');
   });
 
   await t.test(

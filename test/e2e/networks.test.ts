@@ -147,9 +147,9 @@ async function checkNetworks(t: Test): Promise<void> {
     },
   );
 
-  await t.test('a name leads only to healthy instances, if there are any', async (t) => {
+  await t.test('a name leads to healthy instances, and its old addresses stay', async (t) => {
     const healthCheck = { command: ['sh', '-c', '[ -e /dev/shm/ready ]'], interval: '300ms' };
-    const update = { maxSurge: 1, minHealthyTime: 0 };
+    const update = { minHealthyTime: 0 };
     const release = async (text: string) => {
       const list = () => engine.docker('ps', '-q').split('\n');
       const before = list();
@@ -161,7 +161,8 @@ async function checkNetworks(t: Test): Promise<void> {
         engine.docker('exec', id, 'sh', '-c', ': > /dev/shm/ready');
         return applied;
       };
-      return { id, finish };
+      const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
+      return { id, finish, address: engine.docker('inspect', '-f', format, id) };
     };
     const countAddresses = (id: string): string =>
       engine.docker('exec', id, ...PERL, '@found = gethostbyname "api"; print @found - 4');
@@ -173,6 +174,17 @@ async function checkNetworks(t: Test): Promise<void> {
     t.equal(countAddresses(second.id), '2', 'it finds itself');
     await second.finish();
     await untilAnswer('api:8000', `two on ${here.name}`);
+
+    // A client that has looked the name up only once still uses the address of an earlier instance.
+    await untilAnswer(`${first.address}:8000`, `two on ${here.name}`);
+    await here.stopWorker('SIGKILL');
+    await startWorker(here);
+    const third = await release('three');
+    t.equal(third.address, first.address, 'updates do not use up the subnet');
+    t.equal(askFrom(second.id, `${third.address}:8000`), `three on ${here.name}`, 'one has it');
+    await third.finish();
+    for (const { address } of [first, second])
+      await untilAnswer(`${address}:8000`, `three on ${here.name}`);
   });
 
   await t.test('an engine without a free subnet says so', async (t) => {

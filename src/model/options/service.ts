@@ -16,7 +16,7 @@ export const UPDATE_ROWS = {
     default: 1,
     description: 'How many instances may exist beyond `replicas`, without those on draining nodes',
     defaultText:
-      '1, or 0 if it is exclusive, has a static port or a writable mount that is not shared, or is a container without ports in the network of an application',
+      '1, or 0 if it is exclusive, or has a static port or a writable mount that is not shared',
   }),
   maxUnavailable: option(INSTANCES, {
     default: 0,

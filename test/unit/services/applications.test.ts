@@ -262,7 +262,7 @@ t.test('on one node, two writers of a mount must share it', async (t) => {
   await apply(file(true));
 });
 
-t.test('in an application, a container that only its name leads to stops first', async (t) => {
+t.test('on one node, a container that only its name leads to stops first', async (t) => {
   const { c, apply } = await open();
   const image = 'a';
   const services = {
@@ -272,8 +272,7 @@ t.test('in an application, a container that only its name leads to stops first',
     available: { image, update: { maxUnavailable: 0 } },
     program: base,
   };
-  await apply({ name: 'shop', services });
-  await apply({ services: { nameless: { image } } });
+  await apply({ name: 'shop', singleNode: true, services });
   const stopping = [...c.state.services.byId.values()].filter(({ update }) => !update.maxSurge);
   t.same(
     stopping.map(({ id }) => id),

@@ -33,16 +33,13 @@ import {
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { findDigest, findHealthCheck, isSha256, listImageVolumes, pinImage } from './image.js';
-import {
-  ADDRESS_LABEL,
-  NETWORK_LABEL,
-  type NetworkMembership,
-  refuseApplicationNetwork,
-} from './networks.js';
+import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { prepareMounts } from './image-mounts.js';
 import { type LateMounts, withLateMounts } from './late-mounts.js';
 import { createMountPoints } from './mount-points.js';
+import { countMachineOomKills, findOomKill } from './oom-kills.js';
+import { ADDRESS_LABEL } from './service-addresses.js';
 import { checkCreated } from './preflight.js';
 import { ImagePullError, pullImage } from './pull.js';
 import type { PulledImages } from './pulled-images.js';
@@ -128,6 +125,8 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #volumeFiles: readonly VolumeFile[];
   /** Ends a pull, or the wait for another writer. */
   readonly #preparing = new AbortController();
+  /** The kills on this machine that are known to have happened before the container ran. */
+  readonly #earlierOomKills: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
   #id: string | null;
@@ -166,6 +165,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#run = pinImage(run, (assignment.instance ?? assignment).imageDigest);
     this.#id = existingId;
     this.#mayHaveRun = existingId !== null;
+    this.#earlierOomKills = existingId === null ? countMachineOomKills() : 0;
     this.#hooks = hooks;
     this.#context = context;
     this.#volumeFiles = assignment.preflight
@@ -404,7 +404,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { Image, NetworkSettings } = await docker.inspect(id);
     const image = await docker.inspectImage(Image);
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
-    if (address !== null) await network?.onStarted();
+    if (address !== null) await network?.onStarted(address);
     onStarted({
       exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
       address,
@@ -652,8 +652,11 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null && !ranToEnd)
       return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
+    const oomCause =
+      countMachineOomKills() > this.#earlierOomKills ? findOomKill(this.#id as string) : null;
+    const isOomKilled = OOMKilled || oomCause !== null;
     const events =
-      this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !OOMKilled)
+      this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !isOomKilled)
         ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
     // A restarting engine stops its containers, and many programs then exit with 0. So an
@@ -664,14 +667,14 @@ export class ContainerAttempt implements RunningAttempt {
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
     // A pipeline exits with 0 if only its first part was killed.
-    if (exitCode === 0 && !OOMKilled)
+    if (exitCode === 0 && !isOomKilled)
       return this.#assignment.instance === undefined
         ? succeedWith(await fetchValueFile(this.#context.docker, this.#id as string), fields)
         : createOutcome('succeeded', fields);
-    if (!OOMKilled && !events.includes('oom'))
+    if (!isOomKilled && !events.includes('oom'))
       return createOutcome('failed', { ...fields, error: `exited with code ${exitCode}` });
     const reason =
-      memoryMiB > 0
+      memoryMiB > 0 && oomCause !== 'node'
         ? `it took more than the ${memoryMiB} MiB of memory that it asked for`
         : 'the machine had no memory left for it';
     return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);

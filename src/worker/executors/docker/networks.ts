@@ -5,20 +5,21 @@ import { type ContainerSummary, DockerApiError, type DockerClient } from './clie
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
 import { PolicyError } from './policy.js';
-import { chooseAddress, getLowerHalf, getMiddle } from './subnets.js';
+import { type NetworkUse, ServiceAddresses } from './service-addresses.js';
+import { getLowerHalf, getMiddle } from './subnets.js';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';
 /** On a container, the name of its application's network, or nothing. */
 export const NETWORK_LABEL = 'quorate.network';
-/** On a container, the IP address that its worker has chosen, or nothing. */
-export const ADDRESS_LABEL = 'quorate.address';
 /** The name of such a network has its application, and a hash of the cluster's id. */
 const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
 const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
 const MAX_CREATE_TRIES = 8;
 const WARNINGS = {
+  addressNotKept:
+    'the IP address of an instance that has ended could not be given to its successor, so clients must look its name up again: run the worker as root on the machine itself, with nsenter and ip, or set update.maxSurge to 0',
   firewallMissing:
     'the container engine seems to run without its firewall, so containers can reach the private ports of other applications: start dockerd with its defaults for iptables, ip-masq and bridge, or give Podman the firewall_driver nftables or iptables',
   firewallUnknown:
@@ -34,8 +35,8 @@ export interface NetworkMembership {
   address: string | null;
   /** Creates the network unless it exists. Resolves with the file to mount as /etc/hosts. */
   prepare(): Promise<string>;
-  /** Called when the container of an instance runs. Never rejects. */
-  onStarted(): Promise<void>;
+  /** Called when the container of an instance runs, or is adopted. Never rejects. */
+  onStarted(address: string): Promise<void>;
   /** The address at which the instance is healthy, or null if it is not, or is about to stop. */
   setHealthy(address: string | null): void;
   leave(): void;
@@ -58,6 +59,10 @@ export class ApplicationNetworks {
   readonly #files: HostsFiles;
   readonly #worker: HostsFilesOptions;
   readonly #members = new Map<NetworkMembership, Member>();
+  /** By the name of the network. */
+  readonly #addresses = new Map<string, ServiceAddresses>();
+  /** The networks in which an address may have to be handed over. */
+  readonly #unsettled = new Set<string>();
   /** The changes of this worker are made one at a time. */
   #changes: Promise<unknown> = Promise.resolve();
   #isPodman = false;
@@ -105,8 +110,8 @@ export class ApplicationNetworks {
     if (!this.#hasFirewall) this.#warnOnce('firewallMissing');
   }
 
-  #warnOnce(code: keyof typeof WARNINGS): void {
-    if (!this.#warnings.has(code)) this.#logger.log('warn', WARNINGS[code], { code });
+  #warnOnce(code: keyof typeof WARNINGS, fields = {}): void {
+    if (!this.#warnings.has(code)) this.#logger.log('warn', WARNINGS[code], { code, ...fields });
     this.#warnings.add(code);
   }
 
@@ -120,6 +125,12 @@ export class ApplicationNetworks {
     const name = `quorate-${application}-${hash(clusterId).slice(0, 8)}`;
     const member: Member = { application, service, healthyAddress: null };
     const writeFiles = (): Promise<void> => this.#writeFiles((each) => each === application);
+    const addresses = this.#addresses.get(name) ?? new ServiceAddresses();
+    this.#addresses.set(name, addresses);
+    const handOver = (): Promise<void> => {
+      this.#unsettled.add(name);
+      return this.#tryChange(() => this.#settle());
+    };
     const membership: NetworkMembership = {
       name,
       aliases: [...new Set([service, hostname])].filter((each) => each !== null),
@@ -128,13 +139,16 @@ export class ApplicationNetworks {
         this.#enqueue(async () => {
           const subnet = await this.#ensure(name, application);
           membership.address = null;
-          if (service !== null)
-            membership.address = await this.#chooseAddress(name, subnet, service);
-          // The others must avoid a new instance before the engine announces it.
-          if (service !== null) await writeFiles();
+          if (service !== null) {
+            const use = await this.#findUse(name, subnet);
+            membership.address = await addresses.take(this.#worker.nodeId, service, use);
+            // The others must avoid a new instance before the engine announces it.
+            await writeFiles();
+          }
           return this.#writeFile(member);
         }),
-      onStarted: async () => {
+      onStarted: async (address) => {
+        membership.address = address;
         if (!this.#isPodman) return;
         if (listBridges().length === 0 || (await this.#enqueue(amendFirewall)) === null)
           this.#warnOnce('firewallUnknown');
@@ -143,10 +157,13 @@ export class ApplicationNetworks {
         if (address === member.healthyAddress) return;
         member.healthyAddress = address;
         void this.#tryChange(writeFiles);
+        if (address !== null) void handOver();
       },
       leave: () => {
         this.#members.delete(membership);
-        if (service !== null) void this.#tryChange(writeFiles);
+        if (service === null) return;
+        void this.#tryChange(writeFiles);
+        void handOver();
       },
     };
     this.#members.set(membership, member);
@@ -175,6 +192,7 @@ export class ApplicationNetworks {
           [...this.#members.values()].some((each) => each.application === application),
       );
       await this.#writeFiles(() => true);
+      await this.#settle();
     });
   }
 
@@ -216,15 +234,36 @@ export class ApplicationNetworks {
     });
   }
 
-  async #chooseAddress(name: string, subnet: string, service: string): Promise<string | null> {
+  async #findUse(name: string, subnet: string): Promise<NetworkUse> {
     const containers = await this.#docker.list(`${NETWORK_LABEL}=${name}`);
-    const taken = new Set([
-      ...containers.map(({ State, Labels }) =>
-        /exited|stopped|removing/.test(State) ? null : Labels[ADDRESS_LABEL],
-      ),
-      ...Array.from(this.#members.keys(), ({ address }) => address),
-    ]);
-    return chooseAddress(subnet, `${this.#worker.nodeId} ${service}`, taken);
+    const members = [...this.#members].flatMap(([each, { service, healthyAddress }]) =>
+      each.name === name
+        ? { service, address: each.address, isHealthy: healthyAddress !== null }
+        : [],
+    );
+    return { subnet, containers, members };
+  }
+
+  /** If the engine does not respond, the next sweep tries again. */
+  async #settle(): Promise<void> {
+    for (const name of [...this.#unsettled]) {
+      this.#unsettled.delete(name);
+      await this.#handOver(name).catch((error) => {
+        this.#unsettled.add(name);
+        throw error;
+      });
+    }
+  }
+
+  async #handOver(name: string): Promise<void> {
+    if (![...this.#members].some(([each, member]) => each.name === name && member.healthyAddress))
+      return;
+    const subnet = await this.#findSubnet(name);
+    if (subnet === undefined) return;
+    await this.#addresses
+      .get(name)
+      ?.handOver(await this.#findUse(name, subnet))
+      .catch(({ message }: Error) => this.#warnOnce('addressNotKept', { error: message }));
   }
 
   /** The IPv4 subnet of a network, if that exists. */
@@ -300,6 +339,7 @@ export class ApplicationNetworks {
 
   async #removeUnused(): Promise<void> {
     const own = new Set(Array.from(this.#members.keys(), ({ name }) => name));
+    for (const name of this.#addresses.keys()) if (!own.has(name)) this.#addresses.delete(name);
     const others = (await this.#docker.listNetworks(APPLICATION_LABEL)).filter(
       ({ Name }) => !own.has(Name),
     );

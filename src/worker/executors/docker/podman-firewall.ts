@@ -3,14 +3,12 @@
  * ports. So the worker reads the rules that netavark has written, and exempts those ports
  * (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
  */
-import { execFile } from 'node:child_process';
-import { promisify } from 'node:util';
 import { tryReadFile } from '../../resources/cgroups.js';
+import { run } from './system-tools.js';
 
 /** The bridge of an application's network has this name, followed by eight hexadecimal digits. */
 export const BRIDGE_PREFIX = 'quorate';
 const BRIDGE = new RegExp(`\\b${BRIDGE_PREFIX}[0-9a-f]{8}\\b`, 'g');
-const TIMEOUT_MS = 5000;
 
 /** The bridges that this process can see. Each exists only while a container runs on it. */
 export const listBridges = (): string[] => tryReadFile('/proc/net/dev')?.match(BRIDGE) ?? [];
@@ -26,11 +24,6 @@ export async function amendFirewall(): Promise<string[] | null> {
   // Netavark cannot use a program that is not installed. Any other failure may hide its rules.
   const hasFailed = results.some((each) => 'reason' in each && each.reason.code !== 'ENOENT');
   return isolated ?? (hasFailed || rules.length === 0 ? null : []);
-}
-
-async function run(program: string, args: string): Promise<string> {
-  const env = { PATH: `${process.env['PATH'] ?? '/usr/bin'}:/usr/sbin:/sbin`, LC_ALL: 'C' };
-  return (await promisify(execFile)(program, args.split(' '), { env, timeout: TIMEOUT_MS })).stdout;
 }
 
 /** Returns the rules that drop packets to isolated bridges. */

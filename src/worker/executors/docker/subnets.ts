@@ -1,8 +1,9 @@
 /**
  * The engine gives out the lower half of an application's IPv4 subnet, and the worker the upper half
- * (docs/decisions/applications.md#a-replacement-has-the-address-of-its-predecessor).
+ * (docs/decisions/applications.md#a-service-keeps-its-addresses).
  */
 import { createHash } from 'node:crypto';
+import { BlockList } from 'node:net';
 
 /** `10.0.0.0/25` for `10.0.0.0/24`. */
 export const getLowerHalf = (subnet: string): string =>
@@ -16,6 +17,12 @@ export function getMiddle(subnet: string, offset: number): string {
 }
 
 const countHalf = (subnet: string): number => 2 ** (31 - Number(subnet.split('/')[1]));
+
+export function isInUpperHalf(subnet: string, address: string): boolean {
+  const half = new BlockList();
+  half.addRange(getMiddle(subnet, 0), getMiddle(subnet, countHalf(subnet) - 1));
+  return half.check(address);
+}
 
 /** The first free address of the upper half, in an order that `key` decides; or null if it is full. */
 export function chooseAddress(

@@ -1,4 +1,4 @@
-import { withSingleNode } from './single-node.js';
+import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
@@ -213,7 +213,7 @@ async function planItems(
     const origin = { path: query.source ?? null };
     const context = { loads, find, application, origin };
     const definition = names.withVolumeIds(
-      manifest.name === undefined ? value : withApplicationDefaults(value),
+      manifest.singleNode ? withSingleNodeDefaults(value) : value,
     );
     const item = planService(options, id, definition, caller, context);
     const known = [...ids.keys(), ...replica.state.services.byId.keys()];
@@ -548,16 +548,4 @@ function releaseLoad(state: ClusterState, id: string, loads: Map<NodeEntry, Node
     loads.set(node, getLoad(node));
     addUsage(getLoad(node), task, -1);
   }
-}
-
-/**
- * A container without listed ports is reached only by its name, and many clients look that up once.
- * So it stops before its replacement starts, which then gets the same IP address.
- */
-function withApplicationDefaults(definition: ServiceDefinition): ServiceDefinition {
-  const { image, network, ports = [], update } = definition;
-  const isPrivate = image !== undefined && network == null && ports.length === 0;
-  return isPrivate && update?.maxUnavailable !== 0
-    ? { ...definition, update: { maxSurge: 0, ...update } }
-    : definition;
 }

@@ -7,11 +7,23 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import { toLocalName } from '../../../../model/application.js';
 import type { CommandOf } from '../../../../model/command.js';
 import { fieldError } from '../../../../protocol/errors.js';
-import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import type { ApplyResult, ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { describeNoSingleNode } from '../../../../scheduler/services/obstacles.js';
 import { diff } from './diff.js';
 
 type Change = ApplyResult['changes'][number];
+
+/**
+ * A container without listed ports is reached only by its name, and many clients look that up once.
+ * So it stops before its replacement starts, which then gets the same IP address.
+ */
+export function withSingleNodeDefaults(definition: ServiceDefinition): ServiceDefinition {
+  const { image, network, ports = [], update } = definition;
+  const isPrivate = image !== undefined && network == null && ports.length === 0;
+  return isPrivate && update?.maxUnavailable !== 0
+    ? { ...definition, update: { maxSurge: 0, ...update } }
+    : definition;
+}
 
 /** Adds what `singleNode` means to the changes of a file. Throws if the field cannot be followed. */
 export function withSingleNode(

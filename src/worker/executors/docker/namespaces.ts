@@ -1,0 +1,53 @@
+/**
+ * No engine can give a running container another IP address, so the worker does that in the
+ * container's network namespace (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ */
+import { readdir, readFile } from 'node:fs/promises';
+import { run } from './system-tools.js';
+
+const LOCAL_ADDRESS = /[\d.]+(?=\n\s+\/32 host LOCAL)/g;
+/** The interface of the network with which a container was created. */
+const INTERFACE = 'eth0';
+
+export interface NetworkNamespace {
+  readonly pid: string;
+  /** All its IPv4 addresses. */
+  readonly addresses: readonly string[];
+}
+
+const read = (pid: string, name: string): Promise<string> =>
+  readFile(`/proc/${pid}/${name}`, 'latin1').catch(() => '');
+
+/**
+ * Returns the namespaces of those containers whose processes the worker can see. The pid that the
+ * engine reports could mean another process here, so they are found by their control groups.
+ */
+export async function findNamespaces(ids: readonly string[]): Promise<NetworkNamespace[]> {
+  if (ids.length === 0) return [];
+  const namespaces: NetworkNamespace[] = [];
+  for (const pid of await readdir('/proc').catch(() => [])) {
+    // Only the first process of a container lives as long as the container.
+    if (!/^\d+$/.test(pid) || !/^NSpid:.*\d\t1$/m.test(await read(pid, 'status'))) continue;
+    const cgroup = await read(pid, 'cgroup');
+    if (!ids.some((id) => cgroup.includes(id))) continue;
+    const addresses = (await read(pid, 'net/fib_trie')).match(LOCAL_ADDRESS) ?? [];
+    namespaces.push({ pid, addresses });
+  }
+  return namespaces;
+}
+
+/** Adds or deletes a further address. Rejects without root, `nsenter` or `ip`. */
+export async function changeAddress(
+  action: 'add' | 'delete',
+  address: string,
+  namespace: NetworkNamespace,
+  neighbours: readonly NetworkNamespace[],
+): Promise<void> {
+  // With /32, the container's own connections keep their source address.
+  await runIp(namespace, `address ${action} ${address}/32 dev ${INTERFACE}`);
+  // Or else they would send to the previous holder until their ARP entries expire.
+  await Promise.allSettled(neighbours.map((each) => runIp(each, `neighbour flush to ${address}`)));
+}
+
+const runIp = ({ pid }: NetworkNamespace, args: string): Promise<string> =>
+  run('nsenter', `--target ${pid} --net ip ${args}`);

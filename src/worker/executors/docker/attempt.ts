@@ -14,7 +14,6 @@ import {
   type ExecutionOutcome,
   createOutcome,
   type ExecutorHooks,
-  failure,
   codedFailure,
   type RunningAttempt,
   type StopReason,
@@ -32,7 +31,7 @@ import {
   DockerUnavailableError,
 } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
-import { findDigest, findHealthCheck, isSha256, listImageVolumes, pinImage } from './image.js';
+import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
 import { NETWORK_LABEL, type NetworkMembership, refuseApplicationNetwork } from './networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './writers.js';
 import { prepareMounts } from './image-mounts.js';
@@ -41,11 +40,11 @@ import { createMountPoints } from './mount-points.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 import { ADDRESS_LABEL } from './service-addresses.js';
 import { checkCreated } from './preflight.js';
-import { ImagePullError, pullImage } from './pull.js';
+import { pullImage } from './pull.js';
 import type { PulledImages } from './pulled-images.js';
-import { PolicyError, applyPolicy, type ContainerPolicy } from './policy.js';
-import { errorToOutcome } from '../errors.js';
-import { isResultPurged, toWorkflowVariables, writeResults } from '../results.js';
+import { applyPolicy, type ContainerPolicy } from './policy.js';
+import { NETWORK_NOT_FOUND, toErrorOutcome } from './error-outcome.js';
+import { toWorkflowVariables, writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
 import {
   copyFiles,
@@ -111,7 +110,6 @@ const OUTPUT_WAIT_MS = 10_000;
 /** How often an instance looks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
 const HOSTS_FILE = '/etc/hosts';
-const NETWORK_NOT_FOUND = /network (\S+ )?not found/i;
 const MAX_NETWORK_LOSSES = 3;
 
 /** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
@@ -680,70 +678,11 @@ export class ContainerAttempt implements RunningAttempt {
     return codedFailure('outOfMemory', `${reason} (exited with code ${exitCode})`, fields);
   }
 
-  /** The outcome after the engine or this worker's policy rejected the attempt. */
   async #errorToOutcome(error: Error): Promise<ExecutionOutcome> {
-    const { image } = this.#run;
     if (this.#stopReason !== null) return this.#stoppedOutcome();
-    if (isResultPurged(error)) return errorToOutcome(error);
-    if (error instanceof PolicyError)
-      return codedFailure(error.code, error.message, {
-        nonRetryable: error.code !== 'mountMissing' && error.code !== 'networkMissing',
-      });
-    if (error instanceof ImagePullError)
-      return codedFailure(error.code, error.message, {
-        nonRetryable: error.code === 'imageNotFound',
-      });
-    if (!(error instanceof DockerApiError))
-      return failure(`the container could not be run: ${error.message}`);
-    const { status, message } = error;
-    if (/no such image/i.test(message))
-      return codedFailure(
-        'imageNotFound',
-        isSha256(image)
-          ? `image ${image} is not on this node any more: load it again, or deploy a build under a new tag`
-          : `image ${image} is not on this node, and the task does not allow pulling it`,
-        { nonRetryable: true },
-      );
-    if (/no such container/i.test(message))
-      return codedFailure(
-        'containerRemoved',
-        'the container was removed from outside while its task ran',
-        this.#hooks.output.result(),
-      );
-    if (/bind source path does not exist/i.test(message))
-      return codedFailure(
-        'mountMissing',
-        `a file or directory to mount does not exist on this node: ${message}`,
-      );
-    if (NETWORK_NOT_FOUND.test(message))
-      return codedFailure(
-        'networkMissing',
-        `the container engine of this node has no such network: ${message}`,
-      );
-    if (/cannot assign requested address/i.test(message))
-      return codedFailure(
-        'containerNotStarted',
-        `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
-      );
-    const exitCode =
-      status === 400 || /executable|exec format|permission denied/i.test(message)
-        ? await this.#startExitCode()
-        : null;
-    return codedFailure(
-      'containerNotStarted',
-      `the container of ${image} could not be started: ${message}`,
-      { exitCode },
-    );
-  }
-
-  /** Like a shell, the engine sets 127 for a missing program and 126 for an unusable one. */
-  async #startExitCode(): Promise<number | null> {
-    const id = this.#id;
-    if (id === null) return null;
-    return this.#context.docker.inspect(id).then(
-      ({ State }) => (State.ExitCode > 0 ? State.ExitCode : null),
-      () => null,
-    );
+    const { docker } = this.#context;
+    const { output } = this.#hooks;
+    return toErrorOutcome(error, { docker, id: this.#id, image: this.#run.image, output });
   }
 }
 

@@ -425,7 +425,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await noneLeft();
   });
 
-  const onPodman = { skip: ENGINE !== 'podman' && 'it needs TEST_ENGINE=podman' };
+  const onPodman = { skip: ENGINE !== 'podman' && 'it runs with the other TEST_ENGINE' };
   /** Runs `script`, then waits until `finish` is called, and exits with 0. */
   const startHeld = async (id: string, script: string, more: Partial<TaskRequest> = {}) => {
     const mounts = [{ source: mkdtempSync(join(folder, 'gate-')), target: '/in' }] as const;

@@ -2,12 +2,16 @@
  * No engine can give a running container another IP address, so the worker does that in the
  * container's network namespace (docs/decisions/applications.md#a-service-keeps-its-addresses).
  */
-import { readdir, readFile } from 'node:fs/promises';
+import { readdir } from 'node:fs/promises';
+import { sleep, systemClock } from '../../../shared/clock.js';
+import { tryReadFile } from '../../resources/cgroups.js';
 import { run } from './system-tools.js';
 
 const LOCAL_ADDRESS = /[\d.]+(?=\n\s+\/32 host LOCAL)/g;
 /** The interface of the network with which a container was created. */
 const INTERFACE = 'eth0';
+/** How many processes are examined before other work gets a turn. */
+const BATCH_SIZE = 200;
 
 export interface NetworkNamespace {
   readonly pid: string;
@@ -15,8 +19,7 @@ export interface NetworkNamespace {
   readonly addresses: readonly string[];
 }
 
-const read = (pid: string, name: string): Promise<string> =>
-  readFile(`/proc/${pid}/${name}`, 'latin1').catch(() => '');
+const read = (pid: string, name: string): string => tryReadFile(`/proc/${pid}/${name}`) ?? '';
 
 /**
  * Returns the namespaces of those containers whose processes the worker can see. The pid that the
@@ -25,12 +28,14 @@ const read = (pid: string, name: string): Promise<string> =>
 export async function findNamespaces(ids: readonly string[]): Promise<NetworkNamespace[]> {
   if (ids.length === 0) return [];
   const namespaces: NetworkNamespace[] = [];
+  let count = 0;
   for (const pid of await readdir('/proc').catch(() => [])) {
+    if (++count % BATCH_SIZE === 0) await sleep(systemClock, 0);
     // Only the first process of a container lives as long as the container.
-    if (!/^\d+$/.test(pid) || !/^NSpid:.*\d\t1$/m.test(await read(pid, 'status'))) continue;
-    const cgroup = await read(pid, 'cgroup');
+    if (!/^\d+$/.test(pid) || !/^NSpid:.*\d\t1$/m.test(read(pid, 'status'))) continue;
+    const cgroup = read(pid, 'cgroup');
     if (!ids.some((id) => cgroup.includes(id))) continue;
-    const addresses = (await read(pid, 'net/fib_trie')).match(LOCAL_ADDRESS) ?? [];
+    const addresses = read(pid, 'net/fib_trie').match(LOCAL_ADDRESS) ?? [];
     namespaces.push({ pid, addresses });
   }
   return namespaces;

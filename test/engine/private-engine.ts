@@ -252,7 +252,7 @@ export class PrivateEngine {
   reapers(): string[] {
     return readdirSync('/proc').filter((pid) => {
       try {
-        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').startsWith(
+        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes(
           `quorate-container-reaper ${this.socket}`,
         );
       } catch {

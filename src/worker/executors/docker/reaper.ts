@@ -1,38 +1,73 @@
-import { type ChildProcess, spawn } from 'node:child_process';
+import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
 import type { Logger } from '../../../shared/logger.js';
-import { readScript } from '../../shared/assets.js';
 
 /** How long containers wait for their worker to restart. By then their tasks run elsewhere. */
 const RESTART_S = 10;
 /** The time between the stop signal and SIGKILL, as for the programs of a killed worker. */
 const GRACE_S = 5;
 
+/**
+ * Waits for the worker to exit, which closes stdin. Unless the worker wrote a line first, it stops
+ * and removes all containers whose name ends with this start of the worker. A restarted worker
+ * renames those that it adopts. This is text, because the package may be gone when it runs.
+ */
+const SCRIPT = `
+const [title, socketPath, start, restartS, graceS] = process.argv.slice(1);
+process.title = title;
+const load = process.getBuiltinModule;
+const sleep = (seconds) => load('timers/promises').setTimeout(seconds * 1000);
+const call = (method, path) => new Promise((resolve, reject) => {
+  const signal = AbortSignal.timeout(60000);
+  load('http').request({ socketPath, method, path: '/containers/' + path, agent: false, signal }, resolve)
+    .on('error', reject).end();
+}).then(load('stream/consumers').text).catch(() => '');
+process.stdin.on('data', () => process.exit()).on('close', async () => {
+  await sleep(restartS);
+  const filters = encodeURIComponent(JSON.stringify({ name: ['[.]' + start + '$'] }));
+  for (let round = 0; round < 1000; round++) {
+    const list = await call('GET', 'json?all=1&filters=' + filters).then(JSON.parse).catch(() => null);
+    if (Array.isArray(list)) {
+      if (list.length === 0) return;
+      for (const { Id } of list)
+        call('POST', Id + '/stop?t=' + graceS).then(() => call('DELETE', Id + '?force=1&v=1'));
+    }
+    await sleep(Number(graceS) + 1);
+  }
+});`;
+
+const SHELL = '/bin/sh';
+/** A shell waits with less memory than Node.js, which an upgrade may move meanwhile. */
+const WAIT = 'read -r line && exit; [ -x "$0" ] && exec "$0" "$@"; exec node "$@"';
+
 /** Removes the containers of a worker that was killed and does not restart. */
 export class ContainerReaper {
   readonly #child: ChildProcess;
 
-  constructor(socket: string, start: string, logger: Logger) {
-    // In its own session: Ctrl-C in the worker's terminal must not end it.
-    this.#child = spawn(
-      'perl',
-      [
-        '-e',
-        readScript('executors/docker/reaper.pl'),
-        '--',
-        socket,
-        start,
-        String(RESTART_S),
-        String(GRACE_S),
-      ],
-      {
-        detached: true,
-        stdio: ['pipe', 'ignore', 'ignore'],
-      },
-    );
+  constructor(
+    socket: string,
+    start: string,
+    logger: Logger,
+    { restartS = RESTART_S, graceS = GRACE_S } = {},
+  ) {
+    const title = `quorate-container-reaper ${socket}`;
+    const args = ['-e', SCRIPT, title, resolve(socket), start, String(restartS), String(graceS)];
+    const options: SpawnOptions = {
+      // In its own session: Ctrl-C in the worker's terminal must not end it.
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore'],
+      // A deployment may remove the worker's directory, and the modules that it preloads.
+      cwd: '/',
+      env: { ...process.env, NODE_OPTIONS: '' },
+    };
+    this.#child = existsSync(SHELL)
+      ? spawn(SHELL, ['-c', WAIT, process.execPath, ...args], options)
+      : spawn(process.execPath, args, options);
     this.#child.on('error', ({ message }) =>
       logger.log(
         'warn',
-        'perl cannot be started to guard containers: if this worker is killed and does not restart, its containers keep running',
+        'no process can be started to guard containers: if this worker is killed and does not restart, its containers keep running',
         {
           reason: message,
         },

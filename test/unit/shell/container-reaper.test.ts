@@ -1,0 +1,40 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import t from '../../exact-tap.js';
+
+const MODULE = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);
+
+t.test(
+  'the containers of a killed worker are removed without any program on the PATH',
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-'));
+    const socket = join(folder, 'engine');
+    const calls: string[] = [];
+    const engine = createServer(({ method, url = '' }, response) => {
+      calls.push(`${method} ${decodeURIComponent(url)}`);
+      if (calls.length === 1) return void response.destroy();
+      response.end(calls.length === 2 ? '[{"Id":"a"}]' : '[]');
+      if (calls.length === 5) engine.close();
+    }).listen(socket);
+    t.teardown(() => {
+      engine.close();
+      rmSync(folder, { recursive: true });
+    });
+    const script = `
+    const { ContainerReaper } = await import('${MODULE}');
+    process.env.NODE_OPTIONS = '--require=/absent';
+    const start = (id) => new ContainerReaper('${socket}', id, console, { restartS: 0, graceS: 0 });
+    start('closed').close();
+    start('killed');
+    setImmediate(() => process.kill(process.pid, 'SIGKILL'));`;
+    spawn(process.execPath, ['--input-type=module', '-e', script], { env: { PATH: folder } });
+    await once(engine, 'close');
+    const list = 'GET /containers/json?all=1&filters={"name":["[.]killed$"]}';
+    const removal = ['POST /containers/a/stop?t=0', 'DELETE /containers/a?force=1&v=1'];
+    t.same(calls, [list, list, ...removal, list]);
+  },
+);

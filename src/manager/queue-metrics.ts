@@ -1,12 +1,12 @@
-import { countDemand, listQueueNames } from '../cluster/queries/queues.js';
+import { collectQueueNames, countDemand, listQueueNames } from '../cluster/queries/queues.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { MetricsPage, Sample } from '../metrics/page.js';
 import { handlerOf } from '../model/model.js';
-import { QUEUE_SETTINGS } from '../model/queue.js';
+import { MAX_QUEUES, QUEUE_SETTINGS } from '../model/queue.js';
 import type { QueueView } from '../protocol/schemas/queues.js';
 import type { Replica } from './replica/replica.js';
 
-/** Further queues share one label. No real name has brackets. */
+/** Further queues share one label, except for their demand. No real name has brackets. */
 const MAX_QUEUE_LABELS = 100;
 const OTHERS = '(others)';
 
@@ -61,13 +61,14 @@ export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void 
     'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
     ['queue'],
     () => {
+      const { leadership, state } = replica;
+      if (leadership === null) return [];
+      // An autoscaler may read a missing series as zero, so no queue with work shares a label.
+      const names = new Set(state.queues.byName.keys());
+      for (const name of [...listServedQueues(state), ...collectQueueNames(state)])
+        if (names.size < MAX_QUEUES) names.add(name);
       const nowMs = replica.clusterMs();
-      return read().map(
-        ([queue, views]): Sample => [
-          { queue },
-          views.reduce((sum, { name }) => sum + countDemand(replica.state, name, nowMs), 0),
-        ],
-      );
+      return Array.from(names, (queue): Sample => [{ queue }, countDemand(state, queue, nowMs)]);
     },
   );
   gauge(
@@ -84,6 +85,14 @@ export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void 
   );
 }
 
+/** The queues that workers serve by default. They begin at zero, as far as there is room. */
+function listServedQueues({ nodes }: ClusterState): Set<string> {
+  const names = new Set<string>();
+  for (const { capabilities } of nodes.values())
+    for (const name of capabilities?.handlers ?? []) names.add(name);
+  return names;
+}
+
 /** The queues under each label. Those with settings come first, then the fullest. */
 function readQueues({ leadership, state }: Replica): (readonly [string, QueueView[]])[] {
   if (leadership === null) return [];
@@ -92,10 +101,7 @@ function readQueues({ leadership, state }: Replica): (readonly [string, QueueVie
       ? counts.pending + counts.assigned + counts.running
       : Number.MAX_VALUE;
   const names = new Set(listQueueNames(state));
-  // The queues that workers serve by default begin at zero, as far as there is room.
-  for (const { capabilities } of state.nodes.values())
-    for (const name of capabilities?.handlers ?? [])
-      if (names.size < MAX_QUEUE_LABELS) names.add(name);
+  for (const name of listServedQueues(state)) if (names.size < MAX_QUEUE_LABELS) names.add(name);
   const views = [...names].map((name): QueueView => leadership.countQueue(name));
   const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
   const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);

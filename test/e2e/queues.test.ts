@@ -103,6 +103,7 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
   t.match(text, containing('quorate_queue_pending_tasks{queue="mail",reason="paused"} 2\n'));
   t.match(text, containing('quorate_queue_tasks{queue="(others)",state="pending"} 21\n'));
   t.match(text, containing('quorate_queue_oldest_due_age_seconds{queue="(others)"} 0\n'));
+  t.equal(text.match(/^quorate_queue_demand_tasks\{queue="h\d+"\} 0$/gm)?.length, 120);
 });
 
 t.test('limits and order hold across two workers and a failover', async (t) => {

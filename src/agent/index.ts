@@ -40,7 +40,8 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
 /**
  * Starts a durable manager in a thread, and a worker for `handlers`. An empty `dataDir` becomes a
  * new cluster, or joins `initialCluster`. Resolves when tasks can run, so with `initialCluster` it
- * waits for a majority. It listens to no signal of the process, and never ends the process.
+ * waits for a majority. A signal that would end the process first drains the worker, as for any
+ * `Worker`. An application that listens to the signal calls `close` itself.
  *
  * If another `startAgent` of the same user has `dataDir`, this one joins it, and takes the manager
  * over when that one ends. Within one process they share a worker, and a newer handler replaces the

@@ -87,8 +87,8 @@ export interface WorkerOptions {
   /** Whether `services.exec` may run commands in its instances. Default: false. */
   readonly allowServiceExec?: boolean;
   /**
-   * Leaves the process to the application, as `startAgent` does: the worker listens to no signal,
-   * sets no exit code, and calls `onBlocked` instead of ending the process after `maxBlock`.
+   * Leaves the process to the application, as `startAgent` does: the worker sets no exit code,
+   * and calls `onBlocked` instead of ending the process after `maxBlock`.
    */
   readonly embedded?: Embedding;
   /**

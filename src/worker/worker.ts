@@ -483,14 +483,11 @@ export class Worker {
           onProcessExit: (...exit) => this.#onProcessExit(...exit),
           onBlocked: embedded === undefined ? null : (...block) => this.#onBlocked(...block),
         }),
+        closeOnSignals({
+          close: (options) => this.close(options),
+          announceShutdown: () => this.#session.announceShutdown(),
+        }),
       ];
-      if (embedded === undefined)
-        undo.push(
-          closeOnSignals({
-            close: (options) => this.close(options),
-            announceShutdown: () => this.#session.announceShutdown(),
-          }),
-        );
       this.#unhook = () => {
         for (const unhook of undo) unhook();
       };

@@ -32,8 +32,7 @@ for (;;) {
     handlers,
     onBlocked: () => console.log(`blocked ${++blocks}`),
   });
-  const signals = ['SIGTERM', 'SIGINT', 'SIGHUP', 'SIGUSR2'] as const;
-  console.log(`ready, signals: [${signals.filter((name) => process.listenerCount(name) > 0)}]`);
+  console.log('ready');
   const error = (await agent.failed) as NodeJS.ErrnoException;
   console.log(`failed ${error.code}, exit code ${process.exitCode}`);
   await once(process.stdin, 'data');

@@ -216,3 +216,47 @@ t.test('workers of two copies of the package act as those of one', async (t) => 
   });
   t.match(run('process.kill(process.pid)'), { signal: 'SIGTERM', stdout: 'closed\nclosed\n' });
 });
+
+t.test(
+  'a signal lets the tasks of an agent finish, unless the application handles it',
+  async (t) => {
+    const lib = join(packageRoot(), 'dist/lib');
+    const dataDir = join(temporary(t), 'data');
+    const run = (first: string) => {
+      const script = `
+      let agent;
+      ${first}
+      async function signals() {
+        // It returns only when the worker has begun to close.
+        const { worker } = agent, { close } = worker;
+        await new Promise((resolve) => {
+          worker.close = (options) => (setImmediate(resolve), close.call(worker, options));
+          process.kill(process.pid);
+        });
+        return (await agent.client.nodes.list()).length;
+      }
+      const handlers = { signals, echo: (value) => value };
+      require('./agent.cjs').startAgent({ dataDir: process.argv[1], handlers }).then((started) => {
+        agent = started;
+        return agent.client.submit('signals', null, { id: 'p' + process.pid, maxAttempts: 1 });
+      });`;
+      const options = {
+        cwd: lib,
+        encoding: 'utf8',
+        timeout: 60_000,
+        killSignal: 'SIGKILL',
+      } as const;
+      return spawnSync(process.execPath, ['-e', script, dataDir], options);
+    };
+    const plain = run('');
+    t.equal(plain.signal, 'SIGTERM');
+    const own = run(`process.once('SIGTERM', async () => {
+    console.log(await agent.client.run('echo', 'still works'));
+    await agent.close();
+  });`);
+    t.same([own.status, own.stdout], [0, 'still works\n']);
+    const { client } = await start(t, lib, { dataDir });
+    for (const { pid } of [plain, own])
+      t.equal((await client.waitFor(`p${pid}`)).state, 'succeeded');
+  },
+);

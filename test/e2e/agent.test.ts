@@ -53,7 +53,7 @@ function startApp(t: Test, options: AgentOptions) {
       () => pattern.test(output),
       () => output,
     );
-  return { child, exited, kill, printed, ready: () => printed(/^ready, signals: \[\]$/m) };
+  return { child, exited, kill, printed, ready: () => printed(/^ready$/m) };
 }
 
 /** The TCP ports on which a process listens (proc(5)). */
@@ -280,7 +280,10 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
     const begun = join(terminal.home, signal);
     const { id } = await client.submit('hangs', begun, { backoff: { delay: 0 } });
     await waitFor('the handler', () => existsSync(begun));
+    // The second SIGTERM ends the wait for the handler.
+    const again = setInterval(() => app.child.kill(signal), 100);
     t.same(await app.kill(signal), [null, signal]);
+    clearInterval(again);
     app = startApp(t, options);
     t.equal((await client.waitFor(id)).state, 'succeeded');
   }

@@ -221,7 +221,7 @@ function retryLater(
 ): void {
   const schedule = state.schedules.get(id) as Schedule;
   const nowMs = usesClusterTime(schedule)
-    ? state.nowMs
+    ? (state.nowMs as number)
     : toWallTime(state.clockSegments, state.nowMs);
   const count = schedule.rejection?.count ?? 0;
   let retryAt = nowMs + Math.min(MIN_RETRY_MS * 2 ** count, MAX_RETRY_MS);

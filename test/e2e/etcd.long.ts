@@ -88,7 +88,11 @@ async function checkEtcd(t: Test): Promise<void> {
   t.comment(`${acknowledged.length} writes during the update`);
   t.same({ mostDown, replaced: wasDown.size, refused }, { mostDown: 1, replaced: 3, refused: 0 });
   for (const node of nodes) {
-    t.match(node.engine.docker('ps', '--format', '{{.Image}}'), /^\S*etcd:2$/);
+    const container = node.engine.docker('ps', '--quiet');
+    t.equal(
+      node.engine.docker('inspect', '--format', '{{.Image}}', container),
+      node.engine.docker('inspect', '--format', '{{.Id}}', 'etcd:2'),
+    );
     const range = { key: btoa('key-'), range_end: btoa('key.') };
     const stored = await call<{ kvs: { key: string }[] }>(node, 'kv/range', range);
     t.same(stored?.kvs.map(({ key }) => key).sort(), acknowledged.sort());

@@ -3,14 +3,20 @@ import { execFileSync, spawn } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
+import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
+import { text } from 'node:stream/consumers';
 import t, { type Test } from '../exact-tap.js';
 import type { ExecOptions, ExecWriter } from '../../src/client/exec.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { CreatedExec, ExecProgress } from '../../src/protocol/schemas/exec.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { DockerClient } from '../../src/worker/executors/docker/client.js';
-import { startContainerCommand } from '../../src/worker/executors/docker/command.js';
+import {
+  readUntilClosed,
+  startContainerCommand,
+} from '../../src/worker/executors/docker/command.js';
 import { tryReadFile } from '../../src/worker/resources/cgroups.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { CLI, environmentFor, temporary, TestCluster, waitFor } from './cluster.js';
@@ -314,4 +320,18 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
     client.services.exec('a', ['id', '-u']).catch(() => null),
   );
   t.equal(adopted.stdout, '1000\n');
+});
+
+t.test('output is complete if the engine closes with input unread', async (t) => {
+  const path = join(temporary(t), 'engine');
+  const server = createServer({ pauseOnConnect: true }).listen(path);
+  t.teardown(() => server.close());
+  const socket = connect({ path, allowHalfOpen: true });
+  const [engine] = await once(server, 'connection');
+  await new Promise((resolve) => socket.write('unread', resolve));
+  engine.write('output');
+  await once(socket, 'readable');
+  engine.destroy();
+  t.match(await once(socket, 'error'), [{ code: 'ECONNRESET' }]);
+  t.equal(await text(readUntilClosed(socket)), 'output');
 });

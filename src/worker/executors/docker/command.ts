@@ -77,7 +77,7 @@ export async function startContainerCommand(
   };
 
   const runToEnd = async (): Promise<number> => {
-    const chunks = socket.iterator({ destroyOnReturn: false });
+    const chunks = readUntilClosed(socket);
     let owedBytes = 0;
     for await (const { stream, bytes } of terminal ? asStdout(chunks) : readFrames(chunks)) {
       owedBytes -= bytes.length;
@@ -103,6 +103,20 @@ export async function startContainerCommand(
     resize,
     kill,
   };
+}
+
+/**
+ * If the engine closes a Unix socket with input unread, Linux delivers all output, and then
+ * ECONNRESET in place of the end. Other errors may have cost output, and are thrown.
+ */
+export async function* readUntilClosed(socket: Socket): AsyncGenerator<Buffer> {
+  try {
+    yield* socket.iterator({ destroyOnReturn: false });
+  } catch (error) {
+    const { code, syscall } = error as NodeJS.ErrnoException;
+    if (code !== 'ECONNRESET' || syscall !== 'read') throw error;
+    if (socket.readableLength > 0) yield socket.read(socket.readableLength);
+  }
 }
 
 async function* asStdout(chunks: AsyncIterable<Buffer>): AsyncGenerator<OutputFrame> {

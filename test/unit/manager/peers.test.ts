@@ -118,13 +118,16 @@ class Raw {
   readonly socket: Socket;
   readonly frames: { type: FrameType; payload: Uint8Array }[] = [];
   ended = false;
+  keepalives = 0;
   readonly #reader = new FrameReader(1 << 20);
 
   constructor(at: Endpoint | null, bytes: Uint8Array | null = null) {
     this.socket = connect(at?.port ?? 0, at?.host);
     this.socket.on('data', (data: Uint8Array) => {
       this.#reader.push(data, (type, payload) => {
-        this.frames.push({ type, payload });
+        // A keepalive can come at any time, even before the response to a hello.
+        if (type === 'keepalive') this.keepalives++;
+        else this.frames.push({ type, payload });
       });
     });
     this.socket.on('error', () => {});
@@ -348,10 +351,7 @@ t.test('connections that send no handshake are closed, and their number is limit
 t.test('a silent link is closed, even if TCP reports no error', async (t) => {
   const { transport } = await server({ limits: { keepaliveMs: 20 } });
   const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
-  await until(
-    () => raw.frames.filter((one) => one.type === 'keepalive').length > 1,
-    'we hear keepalives',
-  );
+  await until(() => raw.keepalives > 1, 'we hear keepalives');
   await until(() => raw.ended, 'and are cut off, since we send none');
   await transport.close();
 

@@ -121,7 +121,7 @@ try {
       `ratio ${GOAL}: ${row.ratio.median >= GOAL ? 'met' : 'MISSED'}`,
     ]),
   );
-  writeResult('steps', { ...values, rows });
+  writeResult('steps', { ...values, base: undefined, rows });
 } finally {
   await Promise.all([...sides.map(({ remote }) => remote.end()), dbos?.end()]);
   await Promise.all([...sides.map(({ cluster }) => cluster.stop()), postgres?.stop()]);

@@ -9,7 +9,7 @@ const RUNBOOK = readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 
  * dropped, because the token comes from the environment.
  */
 export function getCommands(section: string, names: Readonly<Record<string, string>>): string[][] {
-  const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
+  const text = RUNBOOK.split(`\n### ${section}\n`)[1]?.split(/\n###? /)[0] ?? '';
   const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) =>
     (block as string).trim().split('\n'),
   );

@@ -76,7 +76,7 @@ slow.test(
     );
     const sections = [
       ...readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8').matchAll(
-        /^## (\w+)$/gm,
+        /^### (\w+)$/gm,
       ),
     ].map(([, name]) => name);
     t.same(sections, alerts);

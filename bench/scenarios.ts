@@ -2,22 +2,33 @@
  * Prints what users see in the scenarios of ordinary use (test/scenarios), beside another build.
  * Time is virtual, so the machine's speed does not matter.
  *
- *   node dist/bench/scenarios.js [--base CLONE] [--only PART_OF_A_NAME]
+ *   node dist/bench/scenarios.js [--base CLONE] [--only PART_OF_A_NAME] [--loads]
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
-import { type Figures, loadScenarios, playScenario } from '../test/scenarios/scenario.js';
+import {
+  type Figures,
+  getBound,
+  listUnderLoad,
+  loadScenarios,
+  playScenario,
+} from '../test/scenarios/scenario.js';
 import { printTable } from './support/report.js';
 
 const { values } = parseArgs({
-  options: { base: { type: 'string' }, only: { type: 'string', default: '' } },
+  options: {
+    base: { type: 'string' },
+    only: { type: 'string', default: '' },
+    loads: { type: 'boolean' },
+  },
 });
 
 const rows: string[][] = [];
 const notes: string[] = [];
-for (const scenario of await loadScenarios()) {
-  const { name, max, worse } = scenario;
+const scenarios = await loadScenarios();
+for (const scenario of values.loads ? scenarios.flatMap(listUnderLoad) : scenarios) {
+  const { name, worse } = scenario;
   if (!name.includes(values.only)) continue;
   const ours = await playScenario(packageRoot(), scenario);
   let base: Figures = {};
@@ -35,7 +46,7 @@ for (const scenario of await loadScenarios()) {
     column((figure) => figure),
     column((figure) => base[figure] ?? '-'),
     column((figure, value) => (value > (base[figure] ?? value) ? `${value} (worse)` : value)),
-    column((figure) => max[figure] ?? 0),
+    column((figure) => getBound(scenario, figure)),
   ]);
   if (worse !== undefined)
     notes.push(`Worse than before: ${name}. It had ${JSON.stringify(worse.before)}: ${worse.why}`);

@@ -32,6 +32,7 @@ async function startFullNodes(
 const submitVideos = ({ client }: Application, count: number, options = {}) =>
   Promise.all(range(count).map((video) => client.submit('encode', video, options)));
 
+const NEEDS_ROOM = { oneSlot: 'the backups would leave no node with room' };
 const RUNS_INSTEAD = 'the videos that used to fail now take their turn';
 
 export const scenarios: Scenario[] = [
@@ -68,6 +69,7 @@ export const scenarios: Scenario[] = [
   {
     name: '200 videos with one attempt meet a broken node among four idle ones',
     max: { failed: 170, longestSeconds: 610 },
+    under: { oneSlot: { max: { failed: 197 } } },
     worse: {
       before: { failed: 19 },
       why: '0.3.0 paused a node without proof, even for bad inputs',
@@ -82,6 +84,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'a good video behind 100 bad ones, on the only node with room',
     max: { failed: 100, longestSeconds: 1810, goodWaitSeconds: 60, badPendingAfter5m: 100 },
+    under: NEEDS_ROOM,
     worse: { before: { badPendingAfter5m: 0 }, why: 'last attempts wait until the node succeeds' },
     async run(app) {
       const { cluster, client } = app;
@@ -105,6 +108,7 @@ export const scenarios: Scenario[] = [
     (count): Scenario => ({
       name: `an outage of 2 s hits ${count} of the videos with a deadline, on the only node with room`,
       max: { longestSeconds: 3010, videoSeconds: count === 1 ? 605 : 785 },
+      under: NEEDS_ROOM,
       ...(count > 1 && {
         worse: {
           before: { videoSeconds: 603 },

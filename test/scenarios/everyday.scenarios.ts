@@ -7,7 +7,7 @@ export const scenarios: Scenario[] = [
   {
     name: '200 mails of 50 ms, through a deploy',
     max: { longestSeconds: 2 },
-    async run({ cluster, client, effect, effects, startWorkers, deploy }) {
+    async run({ cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const handlers = {
         async mail(to: number) {
           effect(`mail ${to}`);
@@ -18,14 +18,14 @@ export const scenarios: Scenario[] = [
       await Promise.all(range(200).map((to) => client.submit('mail', to)));
       await cluster.advance(120);
       await deploy({ handlers });
-      await cluster.advance('1m');
+      await finish('1m');
       return { unsent: 200 - new Set(effects).size };
     },
   },
   {
     name: 'exports of half an hour with a checkpoint, through four deploys',
     max: { longestSeconds: 2100 },
-    async run({ sdk, cluster, client, effect, effects, startWorkers, deploy }) {
+    async run({ sdk, cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const handlers = sdk.defineHandlers({
         async exportShop(shop: number, { getCheckpoint, setCheckpoint, signal }) {
           for (let page = (await getCheckpoint<number>('page')) ?? 0; page < 30; page++) {
@@ -42,7 +42,7 @@ export const scenarios: Scenario[] = [
         await cluster.advance('320s');
         await deploy({ handlers });
       }
-      await cluster.advance('30m');
+      await finish('30m');
       return { missingPages: 90 - new Set(effects).size };
     },
   },
@@ -79,7 +79,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'a sync postpones its queue at each 429 of an API that allows 25 calls a minute',
     max: { refusedCalls: 20, longestSeconds: 185 },
-    async run({ sdk, cluster, client, effect, startWorkers }) {
+    async run({ sdk, cluster, client, effect, startWorkers, finish }) {
       const calls: number[] = [];
       let refusedCalls = 0;
       const sync = async (contact: number) => {
@@ -93,14 +93,14 @@ export const scenarios: Scenario[] = [
       };
       await startWorkers(1, { handlers: { sync } });
       await Promise.all(range(100).map((contact) => client.submit('sync', contact)));
-      await cluster.advance('10m');
+      await finish('10m');
       return { refusedCalls };
     },
   },
   {
     name: 'an import of 100 rows, of which zod refuses every tenth',
     max: { failed: 10, longestSeconds: 10 },
-    async run({ cluster, client, effect, effects, startWorkers }) {
+    async run({ cluster, client, effect, effects, startWorkers, finish }) {
       const Row = z.object({ email: z.email() });
       const importRow = async (row: unknown) => {
         effect(Row.parse(row).email);
@@ -109,7 +109,7 @@ export const scenarios: Scenario[] = [
       await startWorkers(3, { handlers: { importRow } });
       const rows = range(100).map((n) => ({ email: n % 10 === 0 ? 'n/a' : `${n}@example.com` }));
       await Promise.all(rows.map((row) => client.submit('importRow', row)));
-      await cluster.advance('2h');
+      await finish('2h');
       return { missingRows: 90 - new Set(effects).size };
     },
   },
@@ -134,7 +134,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'a password reset behind a backlog of reports',
     max: { resetSeconds: 60, longestSeconds: 600 },
-    async run({ cluster, client, startWorkers }) {
+    async run({ cluster, client, startWorkers, finish }) {
       const startedAt = cluster.now();
       let resetSeconds = Number.POSITIVE_INFINITY;
       const handlers = {
@@ -147,7 +147,7 @@ export const scenarios: Scenario[] = [
       await Promise.all(range(100).map((n) => client.submit('report', n)));
       await cluster.advance('1s');
       await client.submit('reset', 'ann');
-      await cluster.advance('1h');
+      await finish('1h');
       return { resetSeconds };
     },
   },
@@ -171,7 +171,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'twenty edits are debounced into one reindex, through a deploy',
     max: { longestSeconds: 5 },
-    async run({ cluster, client, effect, effects, startWorkers, deploy }) {
+    async run({ cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const handlers = { reindex: (edit: number) => effect(`edit ${edit}`) };
       await startWorkers(1, { handlers });
       for (const edit of range(20)) {
@@ -180,14 +180,14 @@ export const scenarios: Scenario[] = [
         await cluster.advance('1s');
         if (edit === 10) await deploy({ handlers });
       }
-      await cluster.advance('1m');
+      await finish('1m');
       return { wrongRuns: Number(effects.join() !== 'edit 19') };
     },
   },
   {
     name: 'orders wait a day for a signal, through a 429 and a deploy',
     max: { longestSeconds: 86_405 },
-    async run({ sdk, cluster, client, effect, effects, startWorkers, deploy }) {
+    async run({ sdk, cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const refused = new Set<number>();
       const handlers = sdk.defineHandlers({
         async fulfil(order: number, { step, waitForSignal }) {
@@ -205,14 +205,14 @@ export const scenarios: Scenario[] = [
       await cluster.advance('1d');
       await deploy({ handlers });
       for (const { id } of tasks) await client.signal(id, 'packed');
-      await cluster.advance('10m');
+      await finish('10m');
       return { missingEffects: 40 - new Set(effects).size };
     },
   },
   {
     name: 'an album waits for 30 thumbnails, which share a mutex and sometimes fail',
     max: { longestSeconds: 10 },
-    async run({ sdk, cluster, client, effect, startWorkers }) {
+    async run({ sdk, cluster, client, effect, startWorkers, finish }) {
       const mutex = new Mutex();
       let missingFiles = 30;
       const handlers = sdk.defineHandlers({
@@ -231,7 +231,7 @@ export const scenarios: Scenario[] = [
       const flow = client.workflow('album');
       flow.add('zip', null, { dependsOn: range(30).map((n) => flow.add('thumbnail', n)) });
       await flow.submit();
-      await cluster.advance('10m');
+      await finish('10m');
       return { missingFiles };
     },
   },

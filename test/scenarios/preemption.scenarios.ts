@@ -1,7 +1,7 @@
 /** Long batch jobs and an urgent task on the same worker. */
 import { type Application, range, type Scenario } from './scenario.js';
 
-async function runBatch({ sdk, cluster, client, effect, startWorkers }: Application) {
+async function runBatch({ sdk, cluster, client, effect, startWorkers, finish }: Application) {
   const handlers = sdk.defineHandlers({
     async reindex(shop: number, { getCheckpoint, setCheckpoint, signal }) {
       for (let page = (await getCheckpoint<number>('page')) ?? 0; page < 20; page++) {
@@ -17,20 +17,24 @@ async function runBatch({ sdk, cluster, client, effect, startWorkers }: Applicat
   for (const shop of range(2)) await client.submit('reindex', shop, { priority: -10 });
   await cluster.advance('100s');
   const { id } = await client.submit('resetPassword');
-  await cluster.advance('10m');
+  await finish('10m');
   const { submittedAt, finishedAt } = await client.getTask(id);
   return { urgentSeconds: Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) };
 }
+
+const LOW_PRIORITY = { backlog: 'jobs of a low priority never start beside an endless backlog' };
 
 export const scenarios: Scenario[] = [
   {
     name: 'an urgent task does not disturb batch jobs of ten minutes',
     max: { longestSeconds: 602, urgentSeconds: 502 },
+    under: LOW_PRIORITY,
     run: runBatch,
   },
   {
     name: 'an urgent task behind preemptible batch jobs of ten minutes',
     max: { longestSeconds: 615, urgentSeconds: 4 },
+    under: LOW_PRIORITY,
     worse: {
       before: { longestSeconds: 600 },
       why: 'the victim repeats the work since its checkpoint',

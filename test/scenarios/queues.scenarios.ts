@@ -5,14 +5,14 @@ import { type Application, range, type Scenario } from './scenario.js';
 const countExcess = (times: number[], max: number, perMs: number): number =>
   times.slice(max).filter((at, index) => at - (times[index] as number) < perMs).length;
 
-async function crawl({ cluster, client, startWorkers }: Application, burst?: number) {
+async function crawl({ cluster, client, startWorkers, finish }: Application, burst?: number) {
   const times: number[] = [];
   await client.queues.upsert('crawl', {
     rateLimit: { max: 12, per: '1h', ...(burst && { burst }) },
   });
   await startWorkers(1, { handlers: { crawl: () => void times.push(cluster.now()) } });
   await Promise.all(range(20).map((page) => client.submit('crawl', page)));
-  await cluster.advance('100m');
+  await finish('100m');
   return {
     overQuota: countExcess(times, 12, 3_600_000),
     withinAMinute: countExcess(times, 1, 60_000),
@@ -105,7 +105,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'eight events of an account are not awaited, and pass a middleware with a lookup',
     max: { longestSeconds: 1 },
-    async run({ cluster, effect, effects, startWorkers }) {
+    async run({ cluster, effect, effects, startWorkers, finish }) {
       let lookups = 0;
       const client = cluster.createClient({
         middleware: [
@@ -118,14 +118,14 @@ export const scenarios: Scenario[] = [
       await client.queues.upsert('book', { ordered: true });
       await startWorkers(1, { handlers: { book: (n: number) => effect(String(n)) } });
       await Promise.all(range(8).map((n) => client.submit('book', n, { group: 'account' })));
-      await cluster.advance('1s');
+      await finish('1s');
       return { outOfOrder: range(8).filter((n) => effects[n] !== String(n)).length };
     },
   },
   {
     name: 'daily invoices with unique keys are deleted and submitted again, and one had failed',
     max: { longestSeconds: 1 },
-    async run({ cluster, client, effect, effects, startWorkers }) {
+    async run({ client, effect, effects, startWorkers, finish }) {
       let hasAddress = false;
       const invoice = (to: string) => {
         if (to === 'bob' && !hasAddress) throw new Error('no address');
@@ -135,11 +135,11 @@ export const scenarios: Scenario[] = [
         client.submit('invoice', key, { unique: { key, ttl: '1d', onConflict: 'ignore' } });
       await startWorkers(1, { handlers: { invoice } });
       const first = await Promise.all(['ann', 'bob'].map(submit));
-      await cluster.advance('1m');
+      await finish('1m');
       for (const { id } of first) await client.deleteTask(id);
       hasAddress = true;
       await Promise.all(['ann', 'bob', 'eve'].map(submit));
-      await cluster.advance('1m');
+      await finish('1m');
       return { unsent: 3 - new Set(effects).size };
     },
   },

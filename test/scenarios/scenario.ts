@@ -4,11 +4,13 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Sdk from '../../src/index.js';
 import type * as Testing from '../../src/testing/index.js';
+import { BACKLOG_QUEUE, type Load, LOADS, STARTS_AT } from './loads.js';
 
 /** Lower is better for each figure. */
 export type Figures = Readonly<Record<string, number>>;
 
-export interface Scenario {
+/** One play of a program, and what its user may see. */
+export interface Play {
   readonly name: string;
   /** The program. It may return figures beside those that every scenario has (README.md). */
   run(app: Application): Promise<Figures> | Promise<void>;
@@ -16,9 +18,18 @@ export interface Scenario {
   readonly max: Figures;
   /** For figures that an earlier release had better: what they were, and why they got worse. */
   readonly worse?: { readonly before: Figures; readonly why: string };
+  readonly load?: Load;
 }
 
-type WorkerOptions = Parameters<Testing.TestCluster['startWorker']>[0];
+export interface Scenario extends Omit<Play, 'load'> {
+  /** For a load: the bounds that differ under it, or why it has no meaning for this scenario. */
+  readonly under?: Partial<Record<Load, Pick<Play, 'max' | 'worse'> | string>>;
+}
+
+/** Under a load, all tasks must end within this time. It is shorter than their retention. */
+const MAX_FINISH_MS = 3 * 86_400_000;
+
+export type WorkerOptions = Parameters<Testing.TestCluster['startWorker']>[0];
 
 /** All that a scenario uses of Quorate. It imports only types, so that it runs on other builds. */
 export interface Application {
@@ -34,6 +45,8 @@ export interface Application {
   startWorkers(count: number, options: WorkerOptions): Promise<void>;
   /** Replaces those workers one by one: starts a new one, and closes an old one as a signal would. */
   deploy(options: WorkerOptions): Promise<void>;
+  /** Like `cluster.advance`. Under a load, it then continues until all tasks have ended. */
+  finish(duration: number | string): Promise<void>;
 }
 
 /** The scenarios of all files `*.scenarios.ts` in this folder. */
@@ -43,13 +56,34 @@ export async function loadScenarios(): Promise<Scenario[]> {
   return modules.flatMap((module: { scenarios: Scenario[] }) => module.scenarios);
 }
 
+const isTime = (figure: string): boolean => figure.endsWith('Seconds');
+
+/** The scenario under each load that has a meaning for it. It keeps its bounds, except for times. */
+export function listUnderLoad({ name, run, max, under = {} }: Scenario): Play[] {
+  const kept = Object.fromEntries(Object.entries(max).filter(([figure]) => !isTime(figure)));
+  return (Object.keys(LOADS) as Load[]).flatMap((load) => {
+    const own = under[load];
+    if (typeof own === 'string') return [];
+    return {
+      ...own,
+      name: `${name}, ${LOADS[load].title}`,
+      run,
+      load,
+      max: { ...kept, ...own?.max },
+    };
+  });
+}
+
+export const getBound = ({ max, load }: Play, figure: string): number =>
+  max[figure] ?? (load !== undefined && isTime(figure) ? MAX_FINISH_MS / 1000 : 0);
+
 /** `root` is the folder of a built clone. */
-export async function playScenario(root: string, scenario: Scenario): Promise<Figures> {
-  const load = (path: string) => import(pathToFileURL(join(root, 'dist/src', path)).href);
-  const sdk: typeof Sdk = await load('index.js');
-  const { createTestCluster }: typeof Testing = await load('testing/index.js');
+export async function playScenario(root: string, { run, load }: Play): Promise<Figures> {
+  const use = (path: string) => import(pathToFileURL(join(root, 'dist/src', path)).href);
+  const sdk: typeof Sdk = await use('index.js');
+  const { createTestCluster }: typeof Testing = await use('testing/index.js');
   // No scenario has real I/O, so a handler that is still busy waits for another task or the clock.
-  const cluster = await createTestCluster({ now: '2027-01-04T00:00:00Z', handlerWait: 0 });
+  const cluster = await createTestCluster({ now: STARTS_AT, handlerWait: 0 });
   const effects: string[] = [];
   const workers: Sdk.Worker[] = [];
   const app: Application = {
@@ -59,7 +93,10 @@ export async function playScenario(root: string, scenario: Scenario): Promise<Fi
     effects,
     effect: (key) => void effects.push(key),
     async startWorkers(count, options) {
-      for (const _ of range(count)) workers.push(await cluster.startWorker(options));
+      for (const _ of range(count)) {
+        const prepared = load === undefined ? options : await LOADS[load].prepare(app, options);
+        workers.push(await cluster.startWorker(prepared));
+      }
     },
     async deploy(options) {
       for (const old of workers.splice(0)) {
@@ -67,21 +104,36 @@ export async function playScenario(root: string, scenario: Scenario): Promise<Fi
         await old.close();
       }
     },
+    async finish(duration) {
+      await cluster.advance(duration);
+      if (load === undefined) return;
+      for (let ms = 1000; 2 * ms < MAX_FINISH_MS && (await hasUnfinished(app)); ms *= 2)
+        await cluster.advance(ms);
+    },
   };
   try {
-    const own = await scenario.run(app);
+    const own = await run(app);
+    await app.finish(0);
     return { ...(await measure(app)), ...(own ?? {}) };
   } finally {
     await cluster.close();
   }
 }
 
+async function hasUnfinished({ client }: Application): Promise<boolean> {
+  for await (const { name, counts } of client.queues.list())
+    if (name !== BACKLOG_QUEUE && counts.pending + counts.assigned + counts.running > 0)
+      return true;
+  return false;
+}
+
 async function measure({ cluster, client, effects }: Application): Promise<Figures> {
   let [failed, unfinished, longestMs] = [0, 0, 0];
   let isEmpty = true;
-  for await (const { state, submittedAt, finishedAt } of client.listTasks()) {
-    isEmpty = false;
+  for await (const { queue, state, submittedAt, finishedAt } of client.listTasks()) {
     if (state === 'failed') failed++;
+    if (queue === BACKLOG_QUEUE) continue;
+    isEmpty = false;
     if (finishedAt === null) unfinished++;
     longestMs = Math.max(longestMs, (finishedAt ?? cluster.now()) - submittedAt);
   }

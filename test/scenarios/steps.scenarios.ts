@@ -56,7 +56,7 @@ export const scenarios: Scenario[] = [
       before: { falseAlerts: 0 },
       why: 'the long backoff throws a SuspendedError, which releases locks',
     },
-    async run({ sdk, cluster, client, startWorkers }) {
+    async run({ sdk, client, startWorkers, finish }) {
       let falseAlerts = 0;
       const handlers = sdk.defineHandlers({
         async order(_: null, { step, sleep }) {
@@ -77,7 +77,7 @@ export const scenarios: Scenario[] = [
       });
       await startWorkers(1, { handlers });
       await client.submit('order', null);
-      await cluster.advance('5m');
+      await finish('5m');
       return { falseAlerts };
     },
   },
@@ -85,7 +85,7 @@ export const scenarios: Scenario[] = [
     name: 'steps bill twelve periods, and the bank hangs in every third',
     max: { longestSeconds: 7500 },
     worse: { before: { longestSeconds: 4983 }, why: 'the task no longer fails in period 9' },
-    async run({ sdk, cluster, client, effect, effects, startWorkers }) {
+    async run({ sdk, client, effect, effects, startWorkers, finish }) {
       const hangs = new Set([2, 5, 8, 11]);
       const handlers = sdk.defineHandlers({
         async bill(_: null, { step, sleep }) {
@@ -99,7 +99,7 @@ export const scenarios: Scenario[] = [
       });
       await startWorkers(1, { handlers });
       await client.submit('bill', null, { timeout: '1m' });
-      await cluster.advance('130m');
+      await finish('130m');
       return { unbilled: 12 - effects.length };
     },
   },

@@ -4,7 +4,7 @@ import { range, type Scenario } from './scenario.js';
 const sendReminders = (count: number): Scenario => ({
   name: `${count} reminders of 2 KB in a state of 2 MiB, and one customer cancels`,
   max: { longestSeconds: 602 },
-  async run({ cluster, client, effect, effects, startWorkers }) {
+  async run({ cluster, client, effect, effects, startWorkers, finish }) {
     await client.cluster.updateSettings({ maxStateBytes: 2 << 20 });
     const toText = (order: number): string => `Order ${order}`.padEnd(2000, '.');
     await startWorkers(1, { handlers: { remind: async (text: string) => effect(text) } });
@@ -18,7 +18,7 @@ const sendReminders = (count: number): Scenario => ({
     );
     await cluster.advance('1m');
     for await (const { id } of client.listTasks({ label: 'customer=7' })) await client.cancel(id);
-    await cluster.advance('10m');
+    await finish('10m');
     const sent = new Set(effects);
     return {
       refused: submits.filter(({ status }) => status === 'rejected').length,

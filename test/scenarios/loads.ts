@@ -1,0 +1,48 @@
+/** The loads under which each scenario is played again. A load may delay work, but not change it. */
+import type { Application, WorkerOptions } from './scenario.js';
+
+/** Runs before each worker starts, and returns the options that the worker gets. */
+type Prepare = (app: Application, options: WorkerOptions) => Promise<WorkerOptions>;
+
+export const BACKLOG_QUEUE = 'backlog';
+export const STARTS_AT = Date.parse('2027-01-04T00:00:00Z');
+const DEFAULT_SLOTS = 10;
+
+const useOneSlot: Prepare = async (_, options) => ({
+  ...options,
+  capacity: { ...options.capacity, slots: 1 },
+});
+
+/**
+ * Another queue wants every slot, for ever: each of its tasks submits a successor. They take about a
+ * second at first, and later a part of the elapsed time, so that a day needs only hundreds of them.
+ */
+const addBacklog: Prepare = async ({ cluster, client }, options) => {
+  const count = 2 * (options.capacity?.slots ?? DEFAULT_SLOTS);
+  await Promise.all(
+    Array.from({ length: count }, (_, n) => client.submit(BACKLOG_QUEUE, 0.5 + ((n * 0.37) % 1))),
+  );
+  const work = async (size: number) => {
+    await cluster.sleep(Math.ceil(size * Math.max(1000, (cluster.now() - STARTS_AT) / 3)));
+    await client.submit(BACKLOG_QUEUE, size);
+  };
+  return { ...options, handlers: { ...options.handlers, [BACKLOG_QUEUE]: work } };
+};
+
+/** A queue that has a rate limit of its own keeps it. */
+const limitRate: Prepare = async ({ client }, options) => {
+  for (const name of Object.keys(options.handlers)) {
+    const { settings } = await client.queues.update(name, {});
+    if (settings.rateLimit === null)
+      await client.queues.update(name, { rateLimit: { max: 5, per: '1s' } });
+  }
+  return options;
+};
+
+export const LOADS = {
+  oneSlot: { title: 'on one slot', prepare: useOneSlot },
+  backlog: { title: 'beside a backlog', prepare: addBacklog },
+  rateLimit: { title: 'under a rate limit', prepare: limitRate },
+} as const;
+
+export type Load = keyof typeof LOADS;

@@ -48,6 +48,39 @@ export const FIRST_VERSION: ClusterVersion = {
   next: null,
 };
 
-/** Whether the fields, commands and rules of `apply` that came with 0.5.0 are in effect. */
-export const hasVersion2 = (state: { readonly version: ClusterVersion }): boolean =>
-  state.version.number >= 2;
+/**
+ * The commands, fields and rules of `apply` that came after version 1, each with its version. Until
+ * then, managers of the release before apply the same log, and must reach the same state.
+ */
+export const RULES = {
+  /** A failed attempt stores the details of its error. */
+  errorDetails: { since: 2 },
+  /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */
+  explicitLostAttempts: { since: 2 },
+  /** A queue that fills half of the state leaves the last tenth to other queues. */
+  largeQueueLeavesSpace: { since: 2 },
+  /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */
+  lastAttemptHold: { since: 2 },
+  /** A service's port can have `bind`. */
+  portBind: { since: 2 },
+  /** The command `preempt` exists. */
+  preemption: { since: 2 },
+  /** Purging a task that has not succeeded frees its unique key. */
+  purgeFreesUniqueKey: { since: 2 },
+  /** A rate limit with a long period counts its starts, and does not space them evenly. */
+  quotas: { since: 2 },
+  /** A quarantine separates jobs from each other, and not from instances of services. */
+  servicesIgnoreQuarantine: { since: 2 },
+  /** A success counts as a node's recovery, if its attempt began after the node's failures did. */
+  successShowsRecovery: { since: 2 },
+  /** A suspended attempt keeps the error that its worker reported. */
+  suspensionKeepsError: { since: 2 },
+  /** The texts of pending tasks count towards the limit of payloads (state/usage.ts). */
+  textsCountAsPayloads: { since: 2 },
+} as const satisfies Record<string, { readonly since: number }>;
+
+export type Rule = keyof typeof RULES;
+
+/** Whether the rule is in effect at the state's cluster version. */
+export const hasRule = (state: { readonly version: ClusterVersion }, rule: Rule): boolean =>
+  state.version.number >= RULES[rule].since;

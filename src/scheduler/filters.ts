@@ -17,7 +17,7 @@ import type { HeldRoom } from './held-room.js';
 import { parsePortKind } from '../model/service.js';
 import { findOutOfScope } from '../model/scope.js';
 import { invariant } from '../model/invariant.js';
-import { hasVersion2 } from '../model/versions.js';
+import { hasRule } from '../model/versions.js';
 import { isJob } from '../model/kind.js';
 
 /** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
@@ -248,7 +248,8 @@ export function findQuarantineObstacle(
   nowMs: ClusterTime,
 ): Reason | null {
   if (task.status.quarantinedUntil <= nowMs) return null;
-  const counts = ({ options }: Task): boolean => isJob(options) || !hasVersion2(state);
+  const counts = ({ options }: Task): boolean =>
+    isJob(options) || !hasRule(state, 'servicesIgnoreQuarantine');
   const tasks = [...node.assigned.values()].filter(counts).length;
   if (tasks === 0) return null;
   return {

@@ -5,7 +5,7 @@ import type { Task, TaskSpec } from '../model/model.js';
 import type { ClusterTime } from '../model/time.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import type { Reservation, Reservations } from './reservations.js';
-import { hasVersion2 } from '../model/versions.js';
+import { hasRule } from '../model/versions.js';
 import { isJob } from '../model/kind.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
@@ -54,7 +54,10 @@ export function listHeldAgainst(
     if (held.holder.id === task.id) return false;
     // Tasks that must run alone take their turns on such a node, and services do not wait.
     if (isWholeNode(held))
-      return task.status.quarantinedUntil <= nowMs && (isJob(task.options) || !hasVersion2(state));
+      return (
+        task.status.quarantinedUntil <= nowMs &&
+        (isJob(task.options) || !hasRule(state, 'servicesIgnoreQuarantine'))
+      );
     if (reservations === null || !canEverFit(node, task)) return false;
     if (held.reason === 'largeTask') return !reservations.admits(held.reservation, task, nowMs);
     const others = reservations.firm.on(node).filter(({ holder }) => holder.id !== task.id);

@@ -8,7 +8,7 @@ import type { Task } from '../model/model.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { InFlight } from './in-flight.js';
 import { olderFirst } from '../cluster/state/queue.js';
-import { hasVersion2 } from '../model/versions.js';
+import { hasRule } from '../model/versions.js';
 import type { NodeId } from '../model/ids.js';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
@@ -39,7 +39,9 @@ export function planQuarantined(
   let skipped = 0;
   let reserved: QuarantinePlan['reserved'] = null;
   const hasNoJob = (node: NodeEntry): boolean =>
-    (hasVersion2(state) ? findJob(node) === null : node.assigned.size === 0) &&
+    (hasRule(state, 'servicesIgnoreQuarantine')
+      ? findJob(node) === null
+      : node.assigned.size === 0) &&
     inFlight.usedBy(node) === null &&
     !taken.has(node);
   for (const task of quarantined.sorted(olderFirst)) {
@@ -54,7 +56,8 @@ export function planQuarantined(
     const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(
       (node) =>
         canEverFit(node, schedulingClass) &&
-        (!hasInstances(state, node) || (hasVersion2(state) && couldRun(state, node, task))),
+        (!hasInstances(state, node) ||
+          (hasRule(state, 'servicesIgnoreQuarantine') && couldRun(state, node, task))),
     );
     const feasible = sparingServices(
       state,

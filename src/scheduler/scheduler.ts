@@ -18,7 +18,7 @@ import { Pass, type PassContext, type Placement } from './pass.js';
 import { Offers } from './offers.js';
 import { Preemptions } from './preemptions.js';
 import { planQuarantined } from './quarantine.js';
-import { hasVersion2 } from '../model/versions.js';
+import { hasRule } from '../model/versions.js';
 import { type Opening, Reservations } from './reservations.js';
 
 export interface SchedulerOptions {
@@ -216,7 +216,9 @@ export class Scheduler implements PlacementObserver, PassContext {
       const isQuarantined = held.some(isWholeNode);
       if (isQuarantined) this.#quarantined.add(node);
       else if (this.#quarantined.delete(node)) this.#reopened.add(node);
-      const isClosed = (isQuarantined && !hasVersion2(this.state)) || !this.isConnected(node.id);
+      const isClosed =
+        (isQuarantined && !hasRule(this.state, 'servicesIgnoreQuarantine')) ||
+        !this.isConnected(node.id);
       const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
       const indexed = this.nodes.get(node);
       if (indexed === undefined || isClosed) continue;

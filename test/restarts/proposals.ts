@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
 import type { Command, CommandOf } from '../../src/model/command.js';
 import { epoch, nodeId, taskId } from '../../src/model/ids.js';
-import { hasVersion2 } from '../../src/model/versions.js';
+import { hasRule } from '../../src/model/versions.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
 import { SimRandom } from '../sim/random.js';
 import { submit } from '../unit/cluster/helpers.js';
@@ -26,7 +26,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     return task === undefined ? null : { taskId: task.id, epoch: task.status.epoch };
   },
   preempt(state, draw) {
-    if (!hasVersion2(state)) return null;
+    if (!hasRule(state, 'preemption')) return null;
     const [victim, urgent, node] = [
       taskId(draw.newId()),
       taskId(draw.newId()),

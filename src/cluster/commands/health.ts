@@ -30,7 +30,7 @@ import {
 import { FAILURE_RATE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 
 /*
  * Outlier detection by failure rate (docs/decisions/attempts.md). A node that fails some work clearly
@@ -76,7 +76,7 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   const work = describeWork(task);
   for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
   const before = findOutlier(node, task);
-  if (hasVersion2(context.state)) {
+  if (hasRule(context.state, 'successShowsRecovery')) {
     // An attempt that began before the failures does not show that they are over.
     if (task.status.epoch > (findRate(node, work)?.firstEpoch ?? Number.POSITIVE_INFINITY))
       recordRecovery(context, node, work);
@@ -245,7 +245,8 @@ function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, wo
     if (findOutlier(peer, task) === undefined) {
       rate.peerSucceededAt = nowMs;
       const isOfBacklog = task.status.epoch < rate.firstEpoch || avoidsNode(task, node);
-      if (isOfBacklog && hasVersion2(context.state)) rate.backlogProgress = { at: nowMs, ranMs };
+      if (isOfBacklog && hasRule(context.state, 'lastAttemptHold'))
+        rate.backlogProgress = { at: nowMs, ranMs };
       if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
     }
     save(context, node, rate);

@@ -29,7 +29,7 @@ import type { ApplyContext, ClusterState } from '../state/state.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
 import type { Reader } from '../queries/workflows.js';
 import { isKeptByHalt, removeHalt } from '../state/queues/halts.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
@@ -61,7 +61,8 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     getEventQueues(task),
   );
   removeHalt(state.queues, id);
-  if (hasVersion2(state) && task.status.state !== 'succeeded') state.uniqueKeys.dropRetained(task);
+  if (hasRule(state, 'purgeFreesUniqueKey') && task.status.state !== 'succeeded')
+    state.uniqueKeys.dropRetained(task);
   clearSlots(state, [slot], retryWindowMs, new Needs(context, false));
   return { code: 'ok', revision: index };
 }

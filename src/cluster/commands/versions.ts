@@ -3,7 +3,7 @@ import type { ApplyContext } from '../state/state.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Command, Outcome, CommandOf } from '../../model/command.js';
 import { type Json, TASK_OPTIONS } from '../../model/model.js';
-import { type ClusterVersion, type Versions, hasVersion2 } from '../../model/versions.js';
+import { type ClusterVersion, type Versions, hasRule } from '../../model/versions.js';
 import { beginCountingQuotas } from './queues.js';
 
 /** Sets or cancels the next version. */
@@ -23,10 +23,8 @@ export function setVersion(
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
-    if (!hasVersion2(state)) {
-      state.upgradeSeq = state.queuedSeq;
-      beginCountingQuotas(state);
-    }
+    if (!hasRule(state, 'textsCountAsPayloads')) state.upgradeSeq = state.queuedSeq;
+    if (!hasRule(state, 'quotas')) beginCountingQuotas(state);
     state.version = { number, release, next: null };
   }
   return { code: 'ok', revision: index };

@@ -20,7 +20,7 @@ import {
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { getInstanceLoad } from './services.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 import { getLastAttemptHold, isOnLastAttempt } from './last-attempts.js';
 
 /*
@@ -72,7 +72,7 @@ function isKeptAway(
   // A failure on a degraded node costs no attempt, but a bad input would hide a repair.
   if (isSlowed(rate) && (rate.isDegraded || isDegradable(rate)))
     return task.status.attempts.some((each) => isFailure(each) && each.nodeId !== node.id);
-  return hasVersion2(state)
+  return hasRule(state, 'lastAttemptHold')
     ? getLastAttemptHold(state, task, node) > state.nowMs
     : isSlowed(rate) && isOnLastAttempt(task) && failsMost(rate);
 }

@@ -2,7 +2,7 @@
 import { attemptLimit } from '../../model/attempts.js';
 import type { Attempt, Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 import { describeWork, failsMost, findOutlier, isFailure, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -20,7 +20,8 @@ export const isOnLastAttempt = (task: Task): boolean =>
 /** Until when the task stays off the node if a better one exists. 0 if it does not. */
 export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEntry): ClusterTime {
   const rate = findOutlier(node, task);
-  if (!rate || !hasVersion2(state) || !failsMost(rate) || !isOnLastAttempt(task)) return 0;
+  if (!rate || !hasRule(state, 'lastAttemptHold') || !failsMost(rate) || !isOnLastAttempt(task))
+    return 0;
   const { attempts, retriedAt } = task.status;
   const failures = attempts.filter(isFailure);
   // A task with steps may have failed long ago, so only its last two failures count.
@@ -52,7 +53,7 @@ export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEn
 /** Whether the running attempt is the task's last, and has waited for a whole hour. */
 export function hasWaitedOutHold(state: ClusterState, task: Task): boolean {
   const { attempt, attempts } = task.status;
-  if (!hasVersion2(state) || attempt < attemptLimit(task)) return false;
+  if (!hasRule(state, 'lastAttemptHold') || attempt < attemptLimit(task)) return false;
   const failure = attempts.at(-2);
   if (failure === undefined || !isFailure(failure)) return false;
   return (attempts.at(-1) as Attempt).assignedAt - endOf(failure) >= MAX_HOLD_MS;

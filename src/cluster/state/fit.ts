@@ -13,7 +13,7 @@ import { NODE_ID_LABEL } from '../../model/ids.js';
 import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import { findOutOfScope } from '../../model/scope.js';
 import type { VolumeUse } from '../../model/volume.js';
-import { type ClusterVersion, hasVersion2 } from '../../model/versions.js';
+import { type ClusterVersion, hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
@@ -425,10 +425,10 @@ export function canColocate(
   node: NodeEntry,
   task: Task,
 ): boolean {
-  if (hasVersion2(state) && !isJob(task.options)) return true;
+  if (hasRule(state, 'servicesIgnoreQuarantine') && !isJob(task.options)) return true;
   if (task.status.quarantinedUntil <= state.nowMs)
     return findQuarantinedTask(node, state.nowMs) === null;
-  return hasVersion2(state)
+  return hasRule(state, 'servicesIgnoreQuarantine')
     ? findJob(node) === null
     : node.assigned.size === 0 && node.kept === null;
 }

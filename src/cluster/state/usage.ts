@@ -12,7 +12,7 @@ import {
   OWN_OPTIONS_BYTES,
 } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 import { queueOf } from '../../model/queue.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
@@ -44,7 +44,7 @@ export function dropStoredTexts(state: ClusterState): void {
  * accepted never do, so that the upgrade cannot fill a cluster.
  */
 export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =>
-  hasVersion2(state) && queuedSeq > state.upgradeSeq;
+  hasRule(state, 'textsCountAsPayloads') && queuedSeq > state.upgradeSeq;
 
 /**
  * The part of `usage.taskBytes` that a large backlog does not take. TASK_BYTES includes a batch and a
@@ -57,7 +57,9 @@ const savedBytes = ({ usage, tasks }: ClusterState): number =>
 /** What counts towards the limit of the state. From cluster version 2 on, texts beyond their budget do not. */
 export const stateBytes = (state: ClusterState): number =>
   bytesWithTexts(state) -
-  (hasVersion2(state) ? Math.max(0, savedBytes(state) - getTextBudget(state)) : 0);
+  (hasRule(state, 'textsCountAsPayloads')
+    ? Math.max(0, savedBytes(state) - getTextBudget(state))
+    : 0);
 
 /** The size of the state with the texts that this replica holds now. `apply` must not use it. */
 export function residentBytes(state: ClusterState): number {
@@ -136,7 +138,7 @@ export const hasRoomForHistory = (state: ClusterState, bytes: number): boolean =
 const TEXTS_SHARE = 0.05;
 
 const isBeyondTextsShare = (state: ClusterState, bytes: number): boolean =>
-  hasVersion2(state) &&
+  hasRule(state, 'textsCountAsPayloads') &&
   state.usage.textBytes + bytes > TEXTS_SHARE * state.settings.maxPayloadStorageBytes;
 
 /** Returns null if tasks of this size fit, and their payloads and texts too. None does while steps must wait. */
@@ -178,7 +180,7 @@ export const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boo
 
 /** Whether the last tenth of the state is closed to this queue while it is large. */
 export const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
-  hasVersion2(state) &&
+  hasRule(state, 'largeQueueLeavesSpace') &&
   [state.queueUsage.taskBytes, state.schedules.countByQueue].some(
     (queues) => queues.size > Number(queues.has(queue)),
   );

@@ -36,7 +36,7 @@ import { getStepKey, readHistory } from '../../cluster/queries/history.js';
 import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
 import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../../cluster/codec/json.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
@@ -241,11 +241,11 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const rateLimits = [
     settings.rateLimit && {
       key: name,
-      ...toTokenBucket(paceOf(settings.rateLimit, hasVersion2(state))),
+      ...toTokenBucket(paceOf(settings.rateLimit, hasRule(state, 'quotas'))),
     },
     groupLimit && {
       key: `${name}/${spec.own.group}`,
-      ...toTokenBucket(paceOf(groupLimit, hasVersion2(state))),
+      ...toTokenBucket(paceOf(groupLimit, hasRule(state, 'quotas'))),
     },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };

@@ -18,7 +18,7 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
-import { hasVersion2 } from '../../model/versions.js';
+import { hasRule } from '../../model/versions.js';
 
 /** What the leader knows beside the state, for one pass over the services. */
 export interface ServiceContext {
@@ -113,7 +113,7 @@ export class Spread {
         (best === null || compare(node, best) < 0) &&
         canPlace(node, this.#spec, loads.get(node)) &&
         isConnected(node.id) &&
-        (hasVersion2(state) || findQuarantinedTask(node, nowMs) === null)
+        (hasRule(state, 'servicesIgnoreQuarantine') || findQuarantinedTask(node, nowMs) === null)
       )
         best = node;
     return best;

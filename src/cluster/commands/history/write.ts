@@ -14,7 +14,7 @@ import {
   type SuspendRequest,
 } from '../../../model/history.js';
 import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
-import { hasVersion2 } from '../../../model/versions.js';
+import { hasRule } from '../../../model/versions.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
@@ -186,7 +186,13 @@ export function suspend(
   });
   const reason = waits.length === 0 ? 'its wait has ended' : `it waits for ${describeWaits(waits)}`;
   // A run that has timed out in a step says so.
-  endAttempt(context, task, 'suspended', (hasVersion2(state) && result.error) || reason, result);
+  endAttempt(
+    context,
+    task,
+    'suspended',
+    (hasRule(state, 'suspensionKeepsError') && result.error) || reason,
+    result,
+  );
 }
 
 /** The task, if this attempt has suspended it, and the write is the one note that may still follow. */

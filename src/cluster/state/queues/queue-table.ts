@@ -24,7 +24,7 @@ import { chargeStart, rateOpensAt } from '../../../model/rate.js';
 import { QUEUE_BYTES } from '../sizes.js';
 import { WaitTimes } from './wait-times.js';
 import { isJob, type TaskKind } from '../../../model/kind.js';
-import { type ClusterVersion, hasVersion2 } from '../../../model/versions.js';
+import { type ClusterVersion, hasRule } from '../../../model/versions.js';
 
 /** The named queues: their lifetime, their counts, and the use of their limits. */
 
@@ -173,7 +173,7 @@ export const getCountedSince = (
   state: { readonly version: ClusterVersion },
   queue: QueueEntry,
 ): ClusterTime | null =>
-  hasVersion2(state) ? (queue.countedSince ?? Number.NEGATIVE_INFINITY) : null;
+  hasRule(state, 'quotas') ? (queue.countedSince ?? Number.NEGATIVE_INFINITY) : null;
 
 /** Charges a new attempt to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(

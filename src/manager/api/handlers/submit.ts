@@ -46,7 +46,7 @@ import { requireSuccess, resolveConflict } from './outcomes.js';
 import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
 import { getCorrectedMs, toOptionTime } from '../../../model/dates.js';
 import { withOptions } from '../../../model/spec.js';
-import { hasVersion2 } from '../../../model/versions.js';
+import { hasRule } from '../../../model/versions.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../model/attempts.js';
 
 /** The nesting levels that a request adds around the task's input. */
@@ -249,7 +249,11 @@ export const toTaskSpec = (
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
   );
-  if (request.maxAttempts === 1 && request.maxLostAttempts && hasVersion2(state))
+  if (
+    request.maxAttempts === 1 &&
+    request.maxLostAttempts &&
+    hasRule(state, 'explicitLostAttempts')
+  )
     spec = withOptions(spec, { explicitMask: spec.options.explicitMask | EXPLICIT_LOST_ATTEMPTS });
   if (hasDates(spec.own))
     spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });

@@ -1,4 +1,4 @@
-import { hasVersion2 } from '../../../model/versions.js';
+import { hasRule } from '../../../model/versions.js';
 import { getReplacementWait } from '../../../cluster/queries/start-deadlines.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
@@ -64,7 +64,7 @@ export function workerHandlers(options: HandlersOptions) {
   const allowedResult = (result: AttemptResult): AttemptResult =>
     resetGatedFields(
       NO_RESULT,
-      hasVersion2(replica.state) ? result : withoutDetails(result),
+      hasRule(replica.state, 'errorDetails') ? result : withoutDetails(result),
       versions.results,
       replica.state.version.number,
     );

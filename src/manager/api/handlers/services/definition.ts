@@ -42,7 +42,7 @@ import {
   parseRunConfig,
   toConfigFields,
 } from './run-config.js';
-import { hasVersion2 } from '../../../../model/versions.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
 import { formatTooEarly } from '../errors.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
@@ -252,8 +252,8 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
         ['ports', index, 'bind'],
         "a program, or a container on the node's network, chooses itself where it listens: remove it",
       );
-    if (port.bind && !hasVersion2(state)) {
-      const reason = formatTooEarly({ option: 'it', version: 2 }, state.version);
+    if (port.bind && !hasRule(state, 'portBind')) {
+      const reason = formatTooEarly({ option: 'it', version: RULES.portBind.since }, state.version);
       throw fieldError(['ports', index, 'bind'], reason, 'body', 'upgradeUnfinished');
     }
     for (const field of ['containerPort', 'static'] as const)

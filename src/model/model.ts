@@ -458,7 +458,7 @@ export const NEW_STATUS = {
   postponedSeq: 0,
   /** Its place in its group from before a retry, or 0. Read it with `groupSeqOf`. */
   groupSeq: 0,
-  /** Its place as begun work or as a child (scheduler/begun-work.ts), or 0. Read it with `placeOf`. */
+  /** Its place as begun work or as a child (scheduler/order/begun-work.ts), or 0. Read it with `placeOf`. */
   begunPlace: 0,
   /**
    * An attempt since its last manual retry has used steps, waits or children. For its workflow and

@@ -16,17 +16,17 @@ import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
-import { ClassFeed } from './class-feed.js';
-import { type Bucket, type ClassIndex, parkedAt } from './class-index.js';
-import type { FirmReservation } from './firm-reservations.js';
-import type { FirstWriter, FirstWriters } from './first-writers.js';
-import type { InFlight } from './in-flight.js';
-import type { WaitingTask } from './new-tasks.js';
-import type { IndexedNode } from './node-group.js';
-import type { NodeIndex, NodeQuery } from './node-index.js';
-import type { NextTask, TaskOrder } from './order.js';
-import { takesOneSlot } from './packing.js';
-import type { Reservation, Reservations } from './reservations.js';
+import { ClassFeed } from './order/class-feed.js';
+import { type Bucket, type ClassIndex, parkedAt } from './order/class-index.js';
+import type { FirmReservation } from './room/firm-reservations.js';
+import type { FirstWriter, FirstWriters } from './room/first-writers.js';
+import type { InFlight } from './in-flight/in-flight.js';
+import type { WaitingTask } from './in-flight/new-tasks.js';
+import type { IndexedNode } from './nodes/node-group.js';
+import type { NodeIndex, NodeQuery } from './nodes/node-index.js';
+import type { NextTask, TaskOrder } from './order/order.js';
+import { takesOneSlot } from './nodes/packing.js';
+import type { Reservation, Reservations } from './room/reservations.js';
 import { findQueue } from '../cluster/state/queues/queue-table.js';
 import {
   getDeadline,

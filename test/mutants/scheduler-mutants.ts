@@ -5,7 +5,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'parked-for-ever',
     'a freed slot wakes no parked task',
-    'src/scheduler/node-index.ts',
+    'src/scheduler/nodes/node-index.ts',
     "if (gain !== 'nothing') indexed.openedAt",
     "if (gain === 'anything') indexed.openedAt",
     unit('a freed slot wakes only the tasks'),
@@ -13,7 +13,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'released-node-stays-idle',
     'the end of a reservation wakes no parked task',
-    'src/scheduler/node-index.ts',
+    'src/scheduler/nodes/node-index.ts',
     'if (!isReserved) indexed.openedAt = ++this.clock;',
     '',
     unit('after any changes, no task stays parked'),
@@ -21,7 +21,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'backfill-without-a-bound',
     'tasks backfill although nothing says when the holder could start',
-    'src/scheduler/reservations.ts',
+    'src/scheduler/room/reservations.ts',
     'Number.isFinite(fitsAt) && latestEnd',
     'latestEnd',
     unit('a large task starts next'),
@@ -37,7 +37,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'freed-room-for-anybody',
     'other tasks start in the room of a victim',
-    'src/scheduler/firm-reservations.ts',
+    'src/scheduler/room/firm-reservations.ts',
     "if (reason !== 'quarantine') addUsage",
     "if (reason === 'offer') addUsage",
     unit('after any changes, the checkers hold and no urgent task'),
@@ -45,7 +45,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'plain-best-fit',
     'tasks that could run anywhere take the nodes that others depend on',
-    'src/scheduler/packing.ts',
+    'src/scheduler/nodes/packing.ts',
     'group.scarcity += pressure',
     'group.scarcity += 0 * pressure',
     unit('scarce nodes are kept'),
@@ -53,7 +53,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'ahead-of-a-failure',
     'the slot of a failed attempt is given away before its consequences are known',
-    'src/scheduler/in-flight.ts',
+    'src/scheduler/in-flight/in-flight.ts',
     "if (end !== 'succeeded' || !isJob",
     'if (!isJob',
     unit('placing ahead starts the same tasks in the same order'),
@@ -61,7 +61,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'ahead-of-a-workflow',
     'placing ahead overlooks that the last member ends its workflow',
-    'src/scheduler/released-tasks.ts',
+    'src/scheduler/in-flight/released-tasks.ts',
     'if (!isEnding(id)) return true;',
     'if (id) return true;',
     unit('whatever releases a task, its priority counts'),
@@ -85,7 +85,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'reservation-ignores-timeouts',
     'a reservation takes the emptiest node, however long its tasks may run',
-    'src/scheduler/reservations.ts',
+    'src/scheduler/room/reservations.ts',
     'a.fitsAt - b.fitsAt || ',
     '',
     unit('a reservation takes the node that timeouts free first'),

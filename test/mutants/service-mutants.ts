@@ -122,7 +122,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'instance-behind-jobs',
     'a backlog of jobs with a high priority starves a service',
-    'src/scheduler/order.ts',
+    'src/scheduler/order/order.ts',
     'return a.hasInstances;',
     'return b.hasInstances;',
     unit('instances are placed before jobs of any priority'),

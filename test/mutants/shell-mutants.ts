@@ -370,7 +370,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'guess-given-twice',
     'a task assigned by a block in flight is planned again for the next block',
-    'src/scheduler/order.ts',
+    'src/scheduler/order/order.ts',
     'if (!this.#inFlight.assigns(next.value)) return next.value;',
     'return next.value;',
     unit(

@@ -307,7 +307,7 @@ interface NodeCheck {
 
 /**
  * Everything that keeps tasks with given requirements off a node. Planning, `assign` and `explain`
- * all use this list; scheduler/filters.ts has the texts. A check that fails must also fail for more
+ * all use this list; scheduler/explain/filters.ts has the texts. A check that fails must also fail for more
  * CPU or memory, because the scheduler rules out many requests by their minimum.
  */
 export const NODE_CHECKS = [

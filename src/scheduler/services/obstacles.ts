@@ -23,7 +23,7 @@ import {
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
-import { findObstacles } from '../filters.js';
+import { findObstacles } from '../explain/filters.js';
 import { Room } from './room.js';
 import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
 

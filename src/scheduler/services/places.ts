@@ -10,7 +10,7 @@ import {
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
-import { findUnboundReplica, hasRoomInstead } from '../offers.js';
+import { findUnboundReplica, hasRoomInstead } from '../room/offers.js';
 import { getMaxStarts } from './plan.js';
 import { Room } from './room.js';
 import { type ServiceContext, Spread } from './spread.js';

@@ -12,7 +12,7 @@ import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { register } from './helpers.js';
 import {
   createHalfFull,

@@ -2,7 +2,7 @@ import t from '../../exact-tap.js';
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { FIRST_VERSION } from '../../../src/model/versions.js';
 import { createHalfFull, failIf, Fleet, on, run, START } from './fleet.js';
 

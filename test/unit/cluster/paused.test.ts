@@ -4,7 +4,7 @@ import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { bare, Cluster } from './helpers.js';
 
 const pause = (queue: string | null = null): Command => ({ type: 'pause', queue });

@@ -1,7 +1,7 @@
 /** Workers that crash, and the tasks suspected of causing it. */
 import t from '../../exact-tap.js';
 import { nodeId, session } from '../../../src/model/ids.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, item } from './helpers.js';
 

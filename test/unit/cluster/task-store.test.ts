@@ -15,7 +15,7 @@ import {
 } from '../../../src/model/model.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { plan } from '../../plan.js';
 import { bare, Cluster, handler, item, register, Replica, submit } from './helpers.js';

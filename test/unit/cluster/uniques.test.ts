@@ -3,7 +3,7 @@ import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Unique } from '../../../src/model/model.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Cluster, submit } from './helpers.js';
 
 const unique = (

@@ -2,8 +2,8 @@
 import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
 import { PENDING_REASONS } from '../../../src/model/queue.js';
-import { explain, type ExplainContext } from '../../../src/scheduler/explain.js';
-import { findPendingReason } from '../../../src/scheduler/pending-reason.js';
+import { explain, type ExplainContext } from '../../../src/scheduler/explain/explain.js';
+import { findPendingReason } from '../../../src/scheduler/explain/pending-reason.js';
 import { Cluster, submit } from '../cluster/helpers.js';
 
 const why = (c: Cluster, id: string, context: Partial<ExplainContext> = {}) =>

@@ -8,7 +8,7 @@ import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { InFlight } from '../../../src/scheduler/in-flight.js';
+import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { plan } from '../../plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { handler, item, register, Replica, submit } from '../cluster/helpers.js';

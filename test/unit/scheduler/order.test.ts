@@ -7,7 +7,7 @@ import { findHold } from '../../../src/cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
-import { InFlight } from '../../../src/scheduler/in-flight.js';
+import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { plan } from '../../plan.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
 import { SimRandom } from '../../sim/random.js';

@@ -23,8 +23,8 @@ import {
   createState,
   type TaskEntry,
 } from '../../../src/cluster/state/state.js';
-import { explain } from '../../../src/scheduler/explain.js';
-import { findObstacles } from '../../../src/scheduler/filters.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
+import { findObstacles } from '../../../src/scheduler/explain/filters.js';
 import { hasPlaceable, type Placement, plan } from '../../plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';

@@ -6,7 +6,7 @@ import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
-import { explain } from '../../../src/scheduler/explain.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { plan } from '../../plan.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { packageRoot } from '../../package-root.js';

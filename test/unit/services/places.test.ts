@@ -4,7 +4,7 @@ import { formatNodeTable } from '../../../src/cli/lib/describe.js';
 import { findVersionNodes } from '../../../src/cluster/queries/places.js';
 import type { TaskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
-import { explain as explainTask } from '../../../src/scheduler/explain.js';
+import { explain as explainTask } from '../../../src/scheduler/explain/explain.js';
 import type { Service } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { PortPool } from '../../../src/worker/services/ports.js';

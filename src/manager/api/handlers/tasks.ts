@@ -6,7 +6,7 @@ import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { type TaskSnapshot, taskView, findTask } from '../../../cluster/queries/views.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
-import { explain } from '../../../scheduler/explain.js';
+import { explain } from '../../../scheduler/explain/explain.js';
 import { type Caller, redactFor } from '../access/roles.js';
 import { implement } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
@@ -15,7 +15,7 @@ import { createListSource, readTaskPage, type TaskPageOptions } from './list-tas
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
-import { findPendingReason } from '../../../scheduler/pending-reason.js';
+import { findPendingReason } from '../../../scheduler/explain/pending-reason.js';
 import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';

@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../../model/alert.js';
 import { isLow } from '../../../model/node-usage.js';
-import { planVolumes } from '../../../scheduler/volumes.js';
+import { planVolumes } from '../../../scheduler/nodes/volumes.js';
 import type { Controller, ControllerContext } from './controller.js';
 import type { PlacementController } from './placement.js';
 

@@ -6,7 +6,7 @@ import { canSee } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
-import { findPendingReason } from '../../../../scheduler/pending-reason.js';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { type ListSource, readTaskPage, type TaskPageOptions } from '../list-tasks.js';

@@ -9,7 +9,7 @@ import { inScope, type Scope } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import type { QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueActivityView, QueueView } from '../../../../protocol/schemas/queues.js';
-import { scanNodes } from '../../../../scheduler/pending-reason.js';
+import { scanNodes } from '../../../../scheduler/explain/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';
 import { findBottleneck } from '../../../leadership/queues/bottleneck.js';
 

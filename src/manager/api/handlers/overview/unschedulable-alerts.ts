@@ -5,7 +5,7 @@ import { firstWaiting } from '../../../../cluster/state/walk.js';
 import { type Alert, createAlert } from '../../../../model/alert.js';
 import { isJob } from '../../../../model/kind.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
-import { explain } from '../../../../scheduler/explain.js';
+import { explain } from '../../../../scheduler/explain/explain.js';
 
 /** PERF: each kind of task is compared with every node. */
 const MAX_CLASSES = 100;

@@ -12,7 +12,7 @@ import {
 } from '../../../../model/history.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
-import { findNextPlace } from '../../../../scheduler/begun-work.js';
+import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
 import type { SubmitDeps } from '../submit.js';
 import { measureValue } from '../../../shared/value-size.js';
 import { toChildren } from './children.js';

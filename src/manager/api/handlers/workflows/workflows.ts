@@ -32,7 +32,7 @@ import { WorkflowGraphs } from './graphs.js';
 import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
 import { findDenial } from '../../../../model/permissions.js';
 import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
-import { findPendingReason } from '../../../../scheduler/pending-reason.js';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;

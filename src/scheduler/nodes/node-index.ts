@@ -1,6 +1,6 @@
-import { pickFields } from '../cluster/codec/fields.js';
-import { isPausedFor } from '../cluster/queries/avoid.js';
-import type { NodeEntry, NodeLoad, Requirements } from '../cluster/state/entries.js';
+import { pickFields } from '../../cluster/codec/fields.js';
+import { isPausedFor } from '../../cluster/queries/avoid.js';
+import type { NodeEntry, NodeLoad, Requirements } from '../../cluster/state/entries.js';
 import {
   addLoad,
   addUsage,
@@ -10,13 +10,18 @@ import {
   createLoad,
   hasReleased,
   isSuitable,
-} from '../cluster/state/fit.js';
-import { findNodes, indexedPairs, narrowestSelector, selectNode } from '../cluster/state/labels.js';
-import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { NodeId } from '../model/ids.js';
-import { NODE_ID_LABEL } from '../model/ids.js';
-import { type Constraint, NO_DEVICES, NODE_SPEC } from '../model/model.js';
+} from '../../cluster/state/fit.js';
+import {
+  findNodes,
+  indexedPairs,
+  narrowestSelector,
+  selectNode,
+} from '../../cluster/state/labels.js';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import { NODE_ID_LABEL } from '../../model/ids.js';
+import { type Constraint, NO_DEVICES, NODE_SPEC } from '../../model/model.js';
 import { Branch } from './max-tree.js';
 import {
   CPU,
@@ -35,7 +40,7 @@ import {
   TOTAL_SLOTS,
 } from './node-group.js';
 import { isPacked, Packing } from './packing.js';
-import { isJob } from '../model/kind.js';
+import { isJob } from '../../model/kind.js';
 
 /** A label with more values, such as a host name, does not divide nodes into groups. */
 const MAX_GROUPING_VALUES = 32;

@@ -1,7 +1,7 @@
-import type { Requirements } from '../cluster/state/entries.js';
-import { requirementsKey, sameRequirements } from '../cluster/state/queue.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../model/model.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/model.js';
 
 /** The part of a pending task that a plan uses. */
 export type WaitingTask = TaskSpec & Pick<Task, 'status' | 'queuedSeq'>;

@@ -5,13 +5,13 @@ import {
   isHeld,
   isOpenEdge,
   waitsForRetry,
-} from '../cluster/state/graph.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { TaskId } from '../model/ids.js';
-import type { Task } from '../model/model.js';
-import { partsOf } from '../model/scope.js';
-import type { ClusterTime } from '../model/time.js';
-import type { Explanation } from '../protocol/schemas/tasks.js';
+} from '../../cluster/state/graph.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import { partsOf } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
 
 const MAX_CHAIN = 100_000;
 const MAX_LISTED = 10;

@@ -1,7 +1,7 @@
 /* Jobs whose volumes do not exist yet (docs/decisions/services.md#places). */
-import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
-import type { NodeId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
+import type { NodeEntry, Requirements, SchedulingClass } from '../../cluster/state/entries.js';
+import type { NodeId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
 import type { FirmReservation, FirmReservations } from './firm-reservations.js';
 
 /** A class of jobs that waits for its turn on any of several nodes. */

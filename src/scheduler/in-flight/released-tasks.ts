@@ -1,10 +1,10 @@
-import type { Edge, GraphNode, WorkflowEntry } from '../cluster/state/graph.js';
-import { dueAt } from '../cluster/state/queue.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import { scopedKey } from '../cluster/state/unique-keys.js';
-import type { TaskId } from '../model/ids.js';
-import { isJob } from '../model/kind.js';
-import type { Task } from '../model/model.js';
+import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph.js';
+import { dueAt } from '../../cluster/state/queue.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { scopedKey } from '../../cluster/state/unique-keys.js';
+import type { TaskId } from '../../model/ids.js';
+import { isJob } from '../../model/kind.js';
+import type { Task } from '../../model/model.js';
 
 /** Limits the work for one batch. */
 const MAX_EDGES = 4096;

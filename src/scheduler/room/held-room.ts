@@ -1,13 +1,18 @@
 /* Which room of a node is held, for which work and why (docs/decisions/scheduling.md#held-room). */
-import type { KeptRoom, NodeEntry } from '../cluster/state/entries.js';
-import { canEverFit, canPlace, findQuarantinedTask, listKeptKeys } from '../cluster/state/fit.js';
-import type { Task, TaskSpec } from '../model/model.js';
-import type { ClusterTime } from '../model/time.js';
+import type { KeptRoom, NodeEntry } from '../../cluster/state/entries.js';
+import {
+  canEverFit,
+  canPlace,
+  findQuarantinedTask,
+  listKeptKeys,
+} from '../../cluster/state/fit.js';
+import type { Task, TaskSpec } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import type { Reservation, Reservations } from './reservations.js';
-import { hasRule } from '../model/versions.js';
-import { isJob } from '../model/kind.js';
-import type { ClusterState } from '../cluster/state/state.js';
+import { hasRule } from '../../model/versions.js';
+import { isJob } from '../../model/kind.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 
 /** The first two follow from the state, and `assign` checks them. Only the leader has the others. */
 export type HeldRoom =

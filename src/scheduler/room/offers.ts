@@ -1,12 +1,12 @@
 /* The first room for replicas that collect theirs on one node (docs/decisions/services.md#places). */
-import { findMissingFlag, isLeaving } from '../cluster/queries/services.js';
-import type { NodeLoad } from '../cluster/state/entries.js';
-import { addLoad, canPlace, copyLoad } from '../cluster/state/fit.js';
-import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
-import { NO_VOLUMES, type TaskSpec } from '../model/model.js';
-import { getVersion, isSingleWriter, type Service, toInstanceSpec } from '../model/service.js';
-import { withOptions } from '../model/spec.js';
-import { volumesOf } from '../model/volume.js';
+import { findMissingFlag, isLeaving } from '../../cluster/queries/services.js';
+import type { NodeLoad } from '../../cluster/state/entries.js';
+import { addLoad, canPlace, copyLoad } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { NO_VOLUMES, type TaskSpec } from '../../model/model.js';
+import { getVersion, isSingleWriter, type Service, toInstanceSpec } from '../../model/service.js';
+import { withOptions } from '../../model/spec.js';
+import { volumesOf } from '../../model/volume.js';
 import { type FirmReservations, withReserved } from './firm-reservations.js';
 
 /** How long room is reserved for a replica that does not take it. */

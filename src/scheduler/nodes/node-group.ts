@@ -1,5 +1,5 @@
-import type { NodeEntry, NodeLoad } from '../cluster/state/entries.js';
-import { countDevices } from '../cluster/state/fit.js';
+import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
+import { countDevices } from '../../cluster/state/fit.js';
 import { Branch, MaxTree } from './max-tree.js';
 
 /** A node as numbers, which the constants below index. */

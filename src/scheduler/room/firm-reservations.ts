@@ -1,7 +1,7 @@
-import type { NodeEntry, NodeLoad } from '../cluster/state/entries.js';
-import { addExcess, addUsage, copyLoad, createLoad, NO_LOAD } from '../cluster/state/fit.js';
-import { getOpenPreemption } from '../model/attempts.js';
-import type { TaskSpec } from '../model/model.js';
+import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
+import { addExcess, addUsage, copyLoad, createLoad, NO_LOAD } from '../../cluster/state/fit.js';
+import { getOpenPreemption } from '../../model/attempts.js';
+import type { TaskSpec } from '../../model/model.js';
 
 /** Room that no other task may use, whatever its priority or timeout. */
 export interface FirmReservation {

@@ -1,12 +1,12 @@
-import type { SchedulingClass } from '../cluster/state/entries.js';
-import { getNodeReason } from '../cluster/queries/avoid.js';
-import { canEverRun } from '../cluster/queries/volumes.js';
-import { findHold } from '../cluster/state/queues/holds.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { TaskId } from '../model/ids.js';
-import type { PendingReason } from '../model/queue.js';
-import type { ClusterTime } from '../model/time.js';
-import type { Scheduler } from './scheduler.js';
+import type { SchedulingClass } from '../../cluster/state/entries.js';
+import { getNodeReason } from '../../cluster/queries/avoid.js';
+import { canEverRun } from '../../cluster/queries/volumes.js';
+import { findHold } from '../../cluster/state/queues/holds.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { TaskId } from '../../model/ids.js';
+import type { PendingReason } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Scheduler } from '../scheduler.js';
 
 /** Why the task has not started, or null unless it is pending. Only a leader has a scheduler. */
 export function findPendingReason(

@@ -1,28 +1,28 @@
-import { withQueueDefaults } from '../cluster/commands/queue-defaults.js';
+import { withQueueDefaults } from '../../cluster/commands/queue-defaults.js';
 import type {
   NodeEntry,
   NodeLoad,
   PlacementObserver,
   Requirements,
   TaskEntry,
-} from '../cluster/state/entries.js';
-import { addUsage, createLoad, isIdle } from '../cluster/state/fit.js';
-import { anyPlaceable } from '../cluster/state/queue.js';
-import { findQueue, isInOrderedGroup } from '../cluster/state/queues/queue-table.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import { TransientMap } from '../cluster/state/transient-map.js';
-import { scopedKey } from '../cluster/state/unique-keys.js';
-import { getStopCause } from '../model/attempts.js';
-import type { Command } from '../model/command.js';
-import type { NodeId, TaskId } from '../model/ids.js';
-import { isJob } from '../model/kind.js';
-import type { TaskSpec } from '../model/model.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import type { ClusterTime } from '../model/time.js';
+} from '../../cluster/state/entries.js';
+import { addUsage, createLoad, isIdle } from '../../cluster/state/fit.js';
+import { anyPlaceable } from '../../cluster/state/queue.js';
+import { findQueue, isInOrderedGroup } from '../../cluster/state/queues/queue-table.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { TransientMap } from '../../cluster/state/transient-map.js';
+import { scopedKey } from '../../cluster/state/unique-keys.js';
+import { getStopCause } from '../../model/attempts.js';
+import type { Command } from '../../model/command.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
+import { isJob } from '../../model/kind.js';
+import type { TaskSpec } from '../../model/model.js';
+import { schedulingQueueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
 import { toWaiting, type WaitingTask } from './new-tasks.js';
 import { QueueChanges, sumChanges } from './queue-changes.js';
 import { findReleasedTasks } from './released-tasks.js';
-import { nextChangeAt } from './timers.js';
+import { nextChangeAt } from '../timers.js';
 
 type Pairs = Extract<Command, { type: 'assign' }>['pairs'];
 

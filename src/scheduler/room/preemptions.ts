@@ -1,12 +1,12 @@
-import { excludesNode } from '../cluster/queries/avoid.js';
-import { isEnding, isSurge, needsOnlyRoom, rankOf } from '../cluster/queries/preemption.js';
+import { excludesNode } from '../../cluster/queries/avoid.js';
+import { isEnding, isSurge, needsOnlyRoom, rankOf } from '../../cluster/queries/preemption.js';
 import type {
   NodeEntry,
   NodeLoad,
   Requirements,
   SchedulingClass,
   TaskEntry,
-} from '../cluster/state/entries.js';
+} from '../../cluster/state/entries.js';
 import {
   addLoad,
   addUsage,
@@ -15,17 +15,17 @@ import {
   copyLoad,
   hasKeptRoom,
   NO_LOAD,
-} from '../cluster/state/fit.js';
-import { firstUngrouped } from '../cluster/state/walk.js';
-import { getOpenPreemption } from '../model/attempts.js';
-import type { CommandOf } from '../model/command.js';
-import type { NodeId, TaskId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
-import { groupBy } from '../model/multimap.js';
-import type { ClusterTime } from '../model/time.js';
+} from '../../cluster/state/fit.js';
+import { firstUngrouped } from '../../cluster/state/walk.js';
+import { getOpenPreemption } from '../../model/attempts.js';
+import type { CommandOf } from '../../model/command.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import { groupBy } from '../../model/multimap.js';
+import type { ClusterTime } from '../../model/time.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
-import { TaskOrder } from './order.js';
-import type { Placement } from './pass.js';
+import { TaskOrder } from '../order/order.js';
+import type { Placement } from '../pass.js';
 import { type RoomChoice, type RoomContext, RoomSearch } from './room-search.js';
 
 /** At most this many tasks wait for victims at once. Each costs every pass a few checks. */

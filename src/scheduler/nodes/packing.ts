@@ -1,5 +1,5 @@
-import type { Requirements } from '../cluster/state/entries.js';
-import { NO_DEVICES } from '../model/model.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import { NO_DEVICES } from '../../model/model.js';
 import {
   CPU,
   type IndexedNode,

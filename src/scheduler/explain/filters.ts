@@ -1,5 +1,5 @@
-import { DEVICE_PREFIX } from '../model/places.js';
-import type { Requirements } from '../cluster/state/entries.js';
+import { DEVICE_PREFIX } from '../../model/places.js';
+import type { Requirements } from '../../cluster/state/entries.js';
 import {
   isVolumeBusy,
   countDevices,
@@ -8,17 +8,17 @@ import {
   listKeptKeys,
   NODE_CHECKS,
   satisfies,
-} from '../cluster/state/fit.js';
-import { queueOf } from '../model/queue.js';
-import type { ClusterTime } from '../model/time.js';
-import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../model/model.js';
-import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
-import type { HeldRoom } from './held-room.js';
-import { parsePortKind } from '../model/service.js';
-import { findOutOfScope } from '../model/scope.js';
-import { invariant } from '../model/invariant.js';
-import { hasRule } from '../model/versions.js';
-import { isJob } from '../model/kind.js';
+} from '../../cluster/state/fit.js';
+import { queueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { HeldRoom } from '../room/held-room.js';
+import { parsePortKind } from '../../model/service.js';
+import { findOutOfScope } from '../../model/scope.js';
+import { invariant } from '../../model/invariant.js';
+import { hasRule } from '../../model/versions.js';
+import { isJob } from '../../model/kind.js';
 
 /** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
 export type ReasonCode =

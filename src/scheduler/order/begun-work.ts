@@ -1,6 +1,6 @@
-import type { TaskEntry } from '../cluster/state/entries.js';
-import { tasksInList } from '../cluster/state/walk.js';
-import { FIRST_PLACE, placeOf, type Task } from '../model/model.js';
+import type { TaskEntry } from '../../cluster/state/entries.js';
+import { tasksInList } from '../../cluster/state/walk.js';
+import { FIRST_PLACE, placeOf, type Task } from '../../model/model.js';
 
 /** These limit the search for one suspension. */
 const MAX_LISTS = 128;

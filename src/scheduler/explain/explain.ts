@@ -1,20 +1,20 @@
-import { canEverFit } from '../cluster/state/fit.js';
-import { excludesNode, isPaced, keepsLastAttempt } from '../cluster/queries/avoid.js';
-import { attemptLimit, getStopCause, type StopCause } from '../model/attempts.js';
-import { summarizeError } from '../model/error-text.js';
-import { findHold, type Hold } from '../cluster/state/queues/holds.js';
+import { canEverFit } from '../../cluster/state/fit.js';
+import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
+import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
+import { summarizeError } from '../../model/error-text.js';
+import { findHold, type Hold } from '../../cluster/state/queues/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
-import type { Scheduler } from './scheduler.js';
-import type { TaskEntry } from '../cluster/state/state.js';
-import { nextDeadline } from '../cluster/state/deadlines.js';
-import { toClusterPause } from '../cluster/state/queues/paused.js';
-import { dueAt } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../model/time.js';
-import { NO_DEVICES, type Task } from '../model/model.js';
-import { queueOf, schedulingQueueOf } from '../model/queue.js';
-import type { Requirements } from '../cluster/state/entries.js';
-import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
+import type { Scheduler } from '../scheduler.js';
+import type { TaskEntry } from '../../cluster/state/state.js';
+import { nextDeadline } from '../../cluster/state/deadlines.js';
+import { toClusterPause } from '../../cluster/state/queues/paused.js';
+import { dueAt } from '../../cluster/state/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import { NO_DEVICES, type Task } from '../../model/model.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import {
   describeHeldRoom,
   formatHolder,
@@ -27,15 +27,15 @@ import {
   findObstacles,
   findQuarantineObstacle,
 } from './filters.js';
-import { listHeldAgainst, listHeldRoom } from './held-room.js';
-import { formatDuration } from '../model/durations.js';
-import type { Explanation } from '../protocol/schemas/tasks.js';
+import { listHeldAgainst, listHeldRoom } from '../room/held-room.js';
+import { formatDuration } from '../../model/durations.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
-import { isJob } from '../model/kind.js';
-import { findKeptVolume, findVolumeObstacle } from '../cluster/queries/volumes.js';
-import { describeUnusedSignals } from '../model/history.js';
+import { isJob } from '../../model/kind.js';
+import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import { describeUnusedSignals } from '../../model/history.js';
 import { describeSteps, describeUndo, explainSuspension } from './explain-steps.js';
-import { formatPreemptor, MAX_PREEMPTIONS } from '../model/preemption.js';
+import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;

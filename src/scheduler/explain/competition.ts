@@ -1,13 +1,13 @@
-import type { NodeEntry, SchedulingClass } from '../cluster/state/entries.js';
-import { urgentFirst } from '../cluster/state/queues/groups.js';
-import { findQueueHold } from '../cluster/state/queues/holds.js';
-import { countBefore, firstUngrouped } from '../cluster/state/walk.js';
-import { groupSeqOf, placeOf, type Task } from '../model/model.js';
-import type { ClusterTime } from '../model/time.js';
-import type { Explanation } from '../protocol/schemas/tasks.js';
-import type { Scope } from './node-index.js';
-import type { Scheduler } from './scheduler.js';
-import { isJob } from '../model/kind.js';
+import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
+import { urgentFirst } from '../../cluster/state/queues/groups.js';
+import { findQueueHold } from '../../cluster/state/queues/holds.js';
+import { countBefore, firstUngrouped } from '../../cluster/state/walk.js';
+import { groupSeqOf, placeOf, type Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
+import type { Scope } from '../nodes/node-index.js';
+import type { Scheduler } from '../scheduler.js';
+import { isJob } from '../../model/kind.js';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;

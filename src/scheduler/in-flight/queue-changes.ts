@@ -1,10 +1,10 @@
-import { countDue, takeGroupTurn } from '../cluster/state/queues/groups.js';
-import { fairSlots } from '../cluster/state/queues/queue-table.js';
-import type { TaskId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
-import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../cluster/state/entries.js';
-import { schedulingQueueOf } from '../model/queue.js';
-import type { ClusterTime } from '../model/time.js';
+import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
+import { fairSlots } from '../../cluster/state/queues/queue-table.js';
+import type { TaskId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
+import { schedulingQueueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
 
 /** The attempts of a queue or group that batches in flight start and end. */
 export interface UsageChange {

@@ -1,11 +1,11 @@
-import { excludesNode, isPaced, isPausedFor, hasBetterNode } from '../cluster/queries/avoid.js';
+import { excludesNode, isPaced, isPausedFor, hasBetterNode } from '../../cluster/queries/avoid.js';
 import {
   type FutureNode,
   foreseeNode,
   mayBeVictim,
   rankOf,
-} from '../cluster/queries/preemption.js';
-import type { NodeEntry, Requirements, TaskEntry } from '../cluster/state/entries.js';
+} from '../../cluster/queries/preemption.js';
+import type { NodeEntry, Requirements, TaskEntry } from '../../cluster/state/entries.js';
 import {
   addLoad,
   addUsage,
@@ -14,15 +14,15 @@ import {
   copyLoad,
   hasKeptRoom,
   NO_LOAD,
-} from '../cluster/state/fit.js';
-import { sameRequirements } from '../cluster/state/queue.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import type { NodeId } from '../model/ids.js';
-import type { TaskSpec } from '../model/model.js';
-import type { ClusterTime } from '../model/time.js';
+} from '../../cluster/state/fit.js';
+import { sameRequirements } from '../../cluster/state/queue.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import type { TaskSpec } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 import { withReserved } from './firm-reservations.js';
 import { isWholeNode, listHeldRoom } from './held-room.js';
-import type { InFlight } from './in-flight.js';
+import type { InFlight } from '../in-flight/in-flight.js';
 import type { Reservations } from './reservations.js';
 import { type Candidate, chooseVictims, createLossMeter, sumLoss } from './victims.js';
 

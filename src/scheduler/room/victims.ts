@@ -1,10 +1,10 @@
 /* Which jobs of one node to stop, so that the least work is lost. */
-import type { FutureNode } from '../cluster/queries/preemption.js';
-import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
-import { addUsage, canPlace, copyLoad, getCapacity, toAmounts } from '../cluster/state/fit.js';
-import type { ClusterState } from '../cluster/state/state.js';
-import { VOLUME_PREFIX } from '../model/places.js';
-import type { ClusterTime } from '../model/time.js';
+import type { FutureNode } from '../../cluster/queries/preemption.js';
+import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
+import { addUsage, canPlace, copyLoad, getCapacity, toAmounts } from '../../cluster/state/fit.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { VOLUME_PREFIX } from '../../model/places.js';
+import type { ClusterTime } from '../../model/time.js';
 import { startOf } from './claim.js';
 
 /** The search for a better set ends after this many. That covers all subsets of eight jobs. */

@@ -1,5 +1,5 @@
-import type { TurnRank } from '../cluster/state/entries.js';
-import { ranksFirst } from '../cluster/state/queues/groups.js';
+import type { TurnRank } from '../../cluster/state/entries.js';
+import { ranksFirst } from '../../cluster/state/queues/groups.js';
 
 /** An item of a MaxTree, and the subtree below it. */
 export class Branch<Item, Values extends number[]> {

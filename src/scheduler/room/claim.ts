@@ -1,5 +1,5 @@
-import { DEVICE_PREFIX } from '../model/places.js';
-import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
+import { DEVICE_PREFIX } from '../../model/places.js';
+import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
 import {
   addUsage,
   addLoad,
@@ -7,10 +7,10 @@ import {
   countDevices,
   createLoad,
   getKeptFrom,
-} from '../cluster/state/fit.js';
-import type { RunOptions } from '../model/model.js';
-import type { ClusterTime } from '../model/time.js';
-import { CPU, type IndexedNode, MEMORY, SLOTS } from './node-group.js';
+} from '../../cluster/state/fit.js';
+import type { RunOptions } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
 
 /** The arithmetic of a reservation. Amounts are CPU, memory, slots and the holder's device kinds. */
 

@@ -1,7 +1,6 @@
 import { resolve } from 'node:path';
 import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
 import type { Executor } from './executors/executor.js';
-import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import { checkAddresses } from '../client/managers.js';
 import { waitAtMost } from '../client/retry.js';
 import { type Clock, systemClock } from '../shared/clock.js';
@@ -18,20 +17,12 @@ import type { Isolation } from './executors/exec/launcher.js';
 import { describeThrown } from './executors/errors.js';
 import type { CodeOwner } from './executors/handler/code-owner.js';
 import { DeviceClaims } from './resources/claims.js';
-import { findOwnCgroup, ownLimits } from './resources/cgroups.js';
 import { Devices } from './resources/devices.js';
-import { createContainerExecutor, createExecutors, listAllowed } from './create-executors.js';
+import { createContainerExecutor, createExecutors } from './create-executors.js';
 import { createHandlers, getDefaultSlots } from './create-handlers.js';
 import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/events.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
-import { findGpus, resolveGpuIds } from './resources/gpus.js';
-import {
-  getDefaultDataDir,
-  getDefaultNodeId,
-  type WorkerIdentity,
-  createIdentity,
-  openIdentity,
-} from './identity.js';
+import { getDefaultNodeId, type WorkerIdentity, createIdentity } from './identity.js';
 import { ResultCache } from './task/result-cache.js';
 import { TaskLogs } from './task/logs.js';
 import type { ConnectionPort } from './connection/port.js';
@@ -39,26 +30,30 @@ import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
 import {
   checkWorkerOptions,
-  type HandlerOptions,
   parseCloseOptions,
-  type RemoveHandlers,
   type WorkerCloseOptions,
   type WorkerOptions,
 } from './options.js';
 import { Outbox } from './task/reports.js';
-import { Secrets } from './resources/secrets.js';
+import type { Secrets } from './resources/secrets.js';
 import { WorkerSession, type SessionStats } from './session.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
 import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
 import { ExecSessions } from './services/exec-sessions.js';
 import { closeOnSignals } from './signals.js';
-import type { Capabilities, Resources } from '../model/model.js';
-import { createMeter } from './resources/meter.js';
-import { UsageReporter } from './usage.js';
-import type { VolumeStore } from './resources/volume-store.js';
-import { Volumes, VolumesLockedError } from './volumes/volumes.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
+import type { Resources } from '../model/model.js';
+import { Volumes } from './volumes/volumes.js';
+import { LAST_ASSIGNMENTS_MS, OfferedHandlers } from './offered-handlers.js';
+import {
+  createUsageReporter,
+  findDevices,
+  loadIdentity,
+  openSecrets,
+  openVolumes,
+  resolveCapacity,
+  type Startup,
+} from './startup.js';
 
 /**
  * Counts since the worker started: its attempts by outcome, its registrations and its reports.
@@ -66,8 +61,7 @@ import { ignoreInGit } from '../shared/git-ignore.js';
  */
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
-/** How long a stopping worker waits for its last assignments, and for its last acknowledgements. */
-const LAST_ASSIGNMENTS_MS = 2000;
+/** How long a stopping worker waits for its last acknowledgements. */
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
 const ASK_LEADER_MS = 2000;
@@ -87,9 +81,7 @@ export class Worker {
   readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
-  #handlerCapabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
-  /** null until the handlers are loaded. */
-  #loaded: { readonly info: HandlerInfo } | null = null;
+  readonly #offered: OfferedHandlers;
   #identity: WorkerIdentity;
   #connection: ConnectionPort | null;
   #token: string | null;
@@ -126,6 +118,7 @@ export class Worker {
   #running: Promise<void> | null = null;
   readonly #options: WorkerOptions & { readonly nodeId: string };
   readonly #random: Random;
+  readonly #startup: Startup;
   #unhook: () => void = () => {};
   #metrics: MetricsServer | null = null;
   #stopping: Promise<void> | null = null;
@@ -176,7 +169,7 @@ export class Worker {
       () => this.nodeId,
       this.#clock,
       this.#logger,
-      () => this.#onHandlersChanged(),
+      () => this.#offered.refresh(),
     );
     this.#containers = createContainerExecutor(options, {
       worker: {
@@ -216,10 +209,16 @@ export class Worker {
     this.#runsInstances =
       options.executors === undefined && (executors.exec ?? executors.container) !== undefined;
     this.isolation = isolation;
+    this.#startup = {
+      options: this.#options,
+      isolation,
+      clock: this.#clock,
+      random: this.#random,
+      logger: this.#logger,
+    };
     this.execUser = execUser;
     this.handlers = handlers.then((info) => {
-      this.#loaded = sets ?? { info };
-      this.#handlerCapabilities = toCapabilities(info, options);
+      this.#offered.setLoaded(info, sets);
       if (sets !== undefined)
         this.#offerControls(sets, {
           executor: others.handler as Executor,
@@ -254,7 +253,7 @@ export class Worker {
         this.#session.getReplacementWait(ASK_LEADER_MS),
       ),
       backoffSlots: new BackoffSlots(this.#clock, () => ({
-        ...this.#handlerCapabilities,
+        ...this.#offered.capabilities,
         slots: this.slots,
       })),
       resultCache: new ResultCache(),
@@ -272,6 +271,15 @@ export class Worker {
         getAddress: () => this.#findAddress(),
         clock: this.#clock,
       },
+    });
+    this.#offered = new OfferedHandlers({
+      options,
+      attempts: this.#attempts,
+      clock: this.#clock,
+      logger: this.#logger,
+      isStopping: () => this.#stopping !== null,
+      onChange: () => this.#session.reregister(),
+      updateSpec: () => this.#updateSpec(),
     });
     this.#execSessions = new ExecSessions({
       isAllowed: options.allowServiceExec === true,
@@ -291,7 +299,7 @@ export class Worker {
       getDefaultSlots(options),
     );
     this.#session = new WorkerSession({
-      usage: this.#createUsageReporter(),
+      usage: createUsageReporter(this.#startup, this.#containers, () => this.#identity),
       get nodeId() {
         return worker.#identity.nodeId;
       },
@@ -301,7 +309,7 @@ export class Worker {
           programs: executors.exec !== undefined,
           containers: this.runsContainers,
           ...(this.#containers?.networks.hasFirewall === false && { firewall: false }),
-          ...this.#handlerCapabilities,
+          ...this.#offered.capabilities,
         },
         capacity: this.#capacity,
         devices: this.#devices.allocatable,
@@ -335,22 +343,6 @@ export class Worker {
       },
       onFatal: (error) => this.#fatal(error),
     });
-  }
-
-  /** A worker on a simulated clock does not look at the real machine. */
-  #createUsageReporter(): UsageReporter | null {
-    const { measureUsage, volumes } = this.#options;
-    if (measureUsage === undefined && this.#clock !== systemClock) return null;
-    const getDirectories = () => ({
-      volumes: volumes ?? this.#identity.volumesDir,
-      images: this.#containers?.dataDir ?? null,
-    });
-    return new UsageReporter(
-      measureUsage ??
-        createMeter(getDirectories, this.#containers ? null : findOwnCgroup, this.#clock),
-      this.#containers?.images ?? null,
-      this.#clock,
-    );
   }
 
   /** Calls `listener` for attempts that end on this worker: see WorkerEvents. */
@@ -421,68 +413,24 @@ export class Worker {
     if (this.#running !== null) await this.#session.updateSpec();
   }
 
-  #onHandlersChanged(): void {
-    if (this.#loaded === null) return;
-    this.#handlerCapabilities = toCapabilities(this.#loaded.info, this.#options);
-    this.#session.reregister();
-  }
-
   #offerControls(sets: HandlerSets, first: HandlerSet): void {
     sets.add(first);
     this.#options.embedded?.onControls?.({
-      addHandlers: (options) => this.#addHandlers(sets, options),
-      removeHandlers: (options) => this.#removeHandlers(sets, first, options),
+      addHandlers: (options) => this.#offered.add(sets, options),
+      removeHandlers: (options) => this.#offered.remove(sets, first, options),
       shareVolumes: async (path, isGiven, share) => {
         await this.#volumes.setShare(path, share, {
           register: () => this.#updateSpec(),
           listUsed: () => this.#attempts.listVolumes(),
         });
         if (this.#stopping !== null || this.#volumes.declared !== null) return;
-        const opening = this.#openVolumes(path, isGiven, true);
+        const opening = openVolumes(this.#startup, this.#volumes, path, isGiven, true);
         // A worker that stops meanwhile must wait, to free the directory.
         this.#openingVolumes = opening.catch(() => {});
         await opening;
         if (this.#volumes.declared !== null) this.#session.reregister();
       },
     });
-  }
-
-  async #addHandlers(sets: HandlerSets, options: HandlerOptions): Promise<RemoveHandlers> {
-    const { handler, handlers, close } = createHandlers(options, this.#clock, this.#logger, () =>
-      this.#onHandlersChanged(),
-    );
-    const info = await handlers.catch((cause: Error) => {
-      close();
-      const message = `the handler module ${cause.message}`;
-      throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
-    });
-    const set = { executor: handler, info, running: new Map(), close };
-    if (this.#stopping !== null) {
-      close();
-      throw new QuorateError(
-        'shuttingDown',
-        'the worker of this agent has stopped: close the agent, and start it again',
-      );
-    }
-    sets.add(set);
-    this.#onHandlersChanged();
-    return (closeOptions) => this.#removeHandlers(sets, set, closeOptions);
-  }
-
-  async #removeHandlers(
-    sets: HandlerSets,
-    set: HandlerSet,
-    options: WorkerCloseOptions,
-  ): Promise<void> {
-    const { drainMs, graceMs } = parseCloseOptions(options);
-    sets.withdraw(set);
-    this.#handlerCapabilities = toCapabilities(sets.info, this.#options);
-    await waitAtMost(this.#clock, LAST_ASSIGNMENTS_MS, this.#updateSpec());
-    await waitAtMost(this.#clock, drainMs, Promise.all(set.running.values()));
-    this.#attempts.warnOfInterruption(set.running.keys(), drainMs);
-    for (const epoch of set.running.keys()) this.#attempts.stop(epoch, 'shutdown', graceMs);
-    await Promise.all(set.running.values());
-    await sets.remove(set);
   }
 
   async #run(): Promise<void> {
@@ -506,22 +454,26 @@ export class Worker {
       this.#unhook = () => {
         for (const unhook of undo) unhook();
       };
-      await this.#loadIdentity();
+      this.#identity = (await loadIdentity(this.#startup)) ?? this.#identity;
       if (this.#stopping !== null) return false;
       this.#connection = this.#openConnections(managers);
     }
     this.#openLogStore();
     if (this.#options.listenMetrics !== undefined) await this.#listen(this.#options.listenMetrics);
-    if (connection === undefined) await this.#findDevices();
-    await this.#openSecrets();
+    if (connection === undefined) {
+      await findDevices(this.#startup, this.#devices);
+      await this.#claims.begin();
+    }
+    this.#secrets = await openSecrets(this.#startup, () => this.#session.reregister());
     await this.handlers.catch((cause: Error) => {
       if (this.#stopping === null)
         throw new Error(`the handler module ${cause.message}`, { cause });
     });
-    if (this.#loaded === null) return false;
+    if (!this.#offered.isLoaded) return false;
     const { volumeStore, volumes } = this.#options;
     const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
-    if (source !== null) await this.#openVolumes(source, volumes !== undefined);
+    if (source !== null)
+      await openVolumes(this.#startup, this.#volumes, source, volumes !== undefined);
     this.#containers?.images.open(this.#identity.imagesFile);
     await this.#containers?.open();
     await this.#refreshAddress();
@@ -539,31 +491,6 @@ export class Worker {
 
   async #refreshAddress(): Promise<void> {
     if (this.#runsInstances) await this.#findAddress().catch(() => {});
-  }
-
-  /** Without volumes it can still run all other tasks, so only a given directory must work. */
-  async #openVolumes(
-    source: string | VolumeStore,
-    isGiven: boolean,
-    mustWork = isGiven,
-  ): Promise<void> {
-    const { embedded } = this.#options;
-    const isolation = await this.isolation.catch(() => null);
-    try {
-      const open = async (): Promise<void> => {
-        await this.#volumes.open(source, isolation !== 'group');
-        if (!isGiven && typeof source === 'string') ignoreInGit(source);
-      };
-      // Most applications have no volumes, and should not find a directory for them in their project.
-      if (embedded !== undefined && !isGiven && typeof source === 'string')
-        await this.#volumes.openOnDemand(source, open);
-      else await open();
-    } catch (cause) {
-      if (cause instanceof VolumesLockedError && embedded?.sharesVolumes?.()) return;
-      const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
-      if (!mustWork) this.#logger.log('warn', message);
-      else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
-    }
   }
 
   #openLogStore(): void {
@@ -601,61 +528,8 @@ export class Worker {
       logs: this.#logs,
       session: this.#session,
       getSlots: () => this.slots,
-      listHandlers: () => this.#handlerCapabilities.handlers,
+      listHandlers: () => this.#offered.capabilities.handlers,
     });
-  }
-
-  async #findDevices(): Promise<void> {
-    const configured = this.#options.devices?.['gpu'];
-    if (configured !== undefined) this.#devices.add('gpu', resolveGpuIds(configured, process.env));
-    else {
-      const gpus = await findGpus(this.#clock, this.#logger);
-      if (gpus.length > 0) {
-        this.#devices.add('gpu', gpus);
-        this.#logger.log('info', 'nvidia-smi found GPUs', { gpus });
-      }
-    }
-    await this.#claims.begin();
-  }
-
-  /** Rejects if the secrets cannot be read. */
-  async #openSecrets(): Promise<void> {
-    const { secrets } = this.#options;
-    if (secrets === undefined) return;
-    this.#secrets = await Secrets.open(secrets, {
-      clock: this.#clock,
-      logger: this.#logger,
-      onChange: () => this.#session.reregister(),
-    }).catch((cause: Error) => {
-      const message = `the secrets directory ${secrets} cannot be read: ${cause.message}`;
-      throw new Error(message, { cause });
-    });
-  }
-
-  async #loadIdentity(): Promise<void> {
-    const { identity, dataDir, nodeId, managers } = this.#options;
-    if (identity !== undefined || dataDir === null) return;
-    try {
-      this.#identity = await openIdentity(
-        dataDir ?? getDefaultDataDir(),
-        nodeId,
-        managers,
-        this.#random,
-        this.#logger,
-      );
-    } catch (error) {
-      const { message } = error as Error;
-      if (dataDir !== undefined)
-        throw Object.assign(
-          new Error(`the data directory ${dataDir} cannot be used: ${message}`, { cause: error }),
-          { code: 'invalidConfig' },
-        );
-      this.#logger.log(
-        'info',
-        'the data directory cannot be used: after a restart this is a new worker',
-        { reason: message },
-      );
-    }
   }
 
   /** Chooses a node of its own, because another worker serves the one that this worker wanted. */
@@ -713,7 +587,7 @@ export class Worker {
   ): Promise<void> {
     // A container that is not adopted yet would be removed without its stop signal. None is
     // touched before the handlers are loaded, which can take minutes.
-    if (this.#containers !== null && this.#loaded !== null) await this.#prepared?.catch(() => {});
+    if (this.#containers !== null && this.#offered.isLoaded) await this.#prepared?.catch(() => {});
     const isRestarting = keepContainers && this.#attempts.hasAdoptable;
     await Promise.all([
       this.#session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
@@ -801,23 +675,4 @@ export class Worker {
     await this.#identity.release();
     this.#unhook();
   }
-}
-
-function resolveCapacity(configured: Partial<Resources> | undefined, slots: number): Resources {
-  const { cpuMillis, memoryMiB } = { ...ownLimits(), ...configured };
-  return { cpuMillis, memoryMiB, slots: configured?.slots ?? slots };
-}
-
-function toCapabilities(
-  { names, concurrency, schemas }: HandlerInfo,
-  options: WorkerOptions,
-): Omit<Capabilities, 'programs'> {
-  const { containers, labels } = options;
-  const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
-  return {
-    allows: listAllowed(options),
-    handlers: names.filter((name) => concurrency[name] !== 0),
-    variant: fingerprint([schemas, containers, labels?.['version']]),
-    ...(limits.length > 0 && { concurrency: Object.fromEntries(limits) }),
-  };
 }

@@ -1,0 +1,116 @@
+import { waitAtMost } from '../client/retry.js';
+import type { Capabilities } from '../model/model.js';
+import { QuorateError } from '../protocol/errors.js';
+import type { Clock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
+import { listAllowed } from './create-executors.js';
+import { createHandlers } from './create-handlers.js';
+import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
+import type { HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import {
+  type HandlerOptions,
+  parseCloseOptions,
+  type RemoveHandlers,
+  type WorkerCloseOptions,
+  type WorkerOptions,
+} from './options.js';
+import type { Attempts } from './task/attempts.js';
+
+/** How long a worker waits for assignments of work that it no longer offers. */
+export const LAST_ASSIGNMENTS_MS = 2000;
+
+interface OfferedHandlersDeps {
+  readonly options: WorkerOptions;
+  readonly attempts: Attempts;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly isStopping: () => boolean;
+  readonly onChange: () => void;
+  /** Registers again, and resolves when all earlier assignments have arrived. */
+  readonly updateSpec: () => Promise<void>;
+}
+
+/** The handlers that a node declares. An embedded agent adds and removes sets of them as it runs. */
+export class OfferedHandlers {
+  readonly #deps: OfferedHandlersDeps;
+  #capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
+  /** null until the handlers are loaded. */
+  #loaded: { readonly info: HandlerInfo } | null = null;
+
+  constructor(deps: OfferedHandlersDeps) {
+    this.#deps = deps;
+  }
+
+  get capabilities(): Omit<Capabilities, 'programs'> {
+    return this.#capabilities;
+  }
+
+  get isLoaded(): boolean {
+    return this.#loaded !== null;
+  }
+
+  /** Offers the worker's first handlers. Later changes are read from `sets`, if it has any. */
+  setLoaded(info: HandlerInfo, sets: HandlerSets | undefined): void {
+    this.#loaded = sets ?? { info };
+    this.#capabilities = toCapabilities(info, this.#deps.options);
+  }
+
+  /** Declares the handlers again, after they or their limits have changed. */
+  refresh(): void {
+    if (this.#loaded === null) return;
+    this.#capabilities = toCapabilities(this.#loaded.info, this.#deps.options);
+    this.#deps.onChange();
+  }
+
+  /** Rejects if the module cannot be loaded (`invalidConfig`), or the worker has stopped. */
+  async add(sets: HandlerSets, options: HandlerOptions): Promise<RemoveHandlers> {
+    const { clock, logger } = this.#deps;
+    const { handler, handlers, close } = createHandlers(options, clock, logger, () =>
+      this.refresh(),
+    );
+    const info = await handlers.catch((cause: Error) => {
+      close();
+      const message = `the handler module ${cause.message}`;
+      throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
+    });
+    const set = { executor: handler, info, running: new Map(), close };
+    if (this.#deps.isStopping()) {
+      close();
+      throw new QuorateError(
+        'shuttingDown',
+        'the worker of this agent has stopped: close the agent, and start it again',
+      );
+    }
+    sets.add(set);
+    this.refresh();
+    return (closeOptions) => this.remove(sets, set, closeOptions);
+  }
+
+  /** Takes no more tasks for the set, and drains its running ones as `Worker.close` does. */
+  async remove(sets: HandlerSets, set: HandlerSet, options: WorkerCloseOptions): Promise<void> {
+    const { clock, attempts, updateSpec } = this.#deps;
+    const { drainMs, graceMs } = parseCloseOptions(options);
+    sets.withdraw(set);
+    this.#capabilities = toCapabilities(sets.info, this.#deps.options);
+    await waitAtMost(clock, LAST_ASSIGNMENTS_MS, updateSpec());
+    await waitAtMost(clock, drainMs, Promise.all(set.running.values()));
+    attempts.warnOfInterruption(set.running.keys(), drainMs);
+    for (const epoch of set.running.keys()) attempts.stop(epoch, 'shutdown', graceMs);
+    await Promise.all(set.running.values());
+    await sets.remove(set);
+  }
+}
+
+function toCapabilities(
+  { names, concurrency, schemas }: HandlerInfo,
+  options: WorkerOptions,
+): Omit<Capabilities, 'programs'> {
+  const { containers, labels } = options;
+  const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
+  return {
+    allows: listAllowed(options),
+    handlers: names.filter((name) => concurrency[name] !== 0),
+    variant: fingerprint([schemas, containers, labels?.['version']]),
+    ...(limits.length > 0 && { concurrency: Object.fromEntries(limits) }),
+  };
+}

@@ -1,0 +1,137 @@
+/** What a worker finds and opens on its machine before it registers. */
+import { type Clock, systemClock } from '../shared/clock.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
+import type { Logger } from '../shared/logger.js';
+import type { Random } from '../shared/random.js';
+import type { Resources } from '../model/model.js';
+import type { ContainerExecutor } from './executors/docker/executor.js';
+import type { Isolation } from './executors/exec/launcher.js';
+import { getDefaultDataDir, openIdentity, type WorkerIdentity } from './identity.js';
+import type { WorkerOptions } from './options.js';
+import { findOwnCgroup, ownLimits } from './resources/cgroups.js';
+import type { Devices } from './resources/devices.js';
+import { findGpus, resolveGpuIds } from './resources/gpus.js';
+import { createMeter } from './resources/meter.js';
+import { Secrets } from './resources/secrets.js';
+import type { VolumeStore } from './resources/volume-store.js';
+import { UsageReporter } from './usage.js';
+import { type Volumes, VolumesLockedError } from './volumes/volumes.js';
+
+export interface Startup {
+  readonly options: WorkerOptions & { readonly nodeId: string };
+  readonly isolation: Promise<Isolation | null>;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+}
+
+/** Returns null if the worker keeps the identity that it has in memory. */
+export async function loadIdentity({
+  options,
+  random,
+  logger,
+}: Startup): Promise<WorkerIdentity | null> {
+  const { identity, dataDir, nodeId, managers } = options;
+  if (identity !== undefined || dataDir === null) return null;
+  try {
+    return await openIdentity(dataDir ?? getDefaultDataDir(), nodeId, managers, random, logger);
+  } catch (error) {
+    const { message } = error as Error;
+    if (dataDir !== undefined)
+      throw Object.assign(
+        new Error(`the data directory ${dataDir} cannot be used: ${message}`, { cause: error }),
+        { code: 'invalidConfig' },
+      );
+    logger.log('info', 'the data directory cannot be used: after a restart this is a new worker', {
+      reason: message,
+    });
+    return null;
+  }
+}
+
+/** Adds the configured GPUs, or else those that nvidia-smi lists. */
+export async function findDevices(
+  { options, clock, logger }: Startup,
+  devices: Devices,
+): Promise<void> {
+  const configured = options.devices?.['gpu'];
+  if (configured !== undefined) devices.add('gpu', resolveGpuIds(configured, process.env));
+  else {
+    const gpus = await findGpus(clock, logger);
+    if (gpus.length > 0) {
+      devices.add('gpu', gpus);
+      logger.log('info', 'nvidia-smi found GPUs', { gpus });
+    }
+  }
+}
+
+/** Rejects if the secrets cannot be read. */
+export async function openSecrets(
+  { options, clock, logger }: Startup,
+  onChange: () => void,
+): Promise<Secrets | null> {
+  const { secrets } = options;
+  if (secrets === undefined) return null;
+  return Secrets.open(secrets, {
+    clock,
+    logger,
+    onChange,
+  }).catch((cause: Error) => {
+    const message = `the secrets directory ${secrets} cannot be read: ${cause.message}`;
+    throw new Error(message, { cause });
+  });
+}
+
+/** Without volumes a worker can still run all other tasks, so only a given directory must work. */
+export async function openVolumes(
+  startup: Startup,
+  volumes: Volumes,
+  source: string | VolumeStore,
+  isGiven: boolean,
+  mustWork = isGiven,
+): Promise<void> {
+  const { embedded } = startup.options;
+  const isolation = await startup.isolation.catch(() => null);
+  try {
+    const open = async (): Promise<void> => {
+      await volumes.open(source, isolation !== 'group');
+      if (!isGiven && typeof source === 'string') ignoreInGit(source);
+    };
+    // Most applications have no volumes, and should not find a directory for them in their project.
+    if (embedded !== undefined && !isGiven && typeof source === 'string')
+      await volumes.openOnDemand(source, open);
+    else await open();
+  } catch (cause) {
+    if (cause instanceof VolumesLockedError && embedded?.sharesVolumes?.()) return;
+    const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
+    if (!mustWork) startup.logger.log('warn', message);
+    else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
+  }
+}
+
+/** A worker on a simulated clock does not look at the real machine. */
+export function createUsageReporter(
+  { options, clock }: Startup,
+  containers: ContainerExecutor | null,
+  getIdentity: () => WorkerIdentity,
+): UsageReporter | null {
+  const { measureUsage, volumes } = options;
+  if (measureUsage === undefined && clock !== systemClock) return null;
+  const getDirectories = () => ({
+    volumes: volumes ?? getIdentity().volumesDir,
+    images: containers?.dataDir ?? null,
+  });
+  return new UsageReporter(
+    measureUsage ?? createMeter(getDirectories, containers ? null : findOwnCgroup, clock),
+    containers?.images ?? null,
+    clock,
+  );
+}
+
+export function resolveCapacity(
+  configured: Partial<Resources> | undefined,
+  slots: number,
+): Resources {
+  const { cpuMillis, memoryMiB } = { ...ownLimits(), ...configured };
+  return { cpuMillis, memoryMiB, slots: configured?.slots ?? slots };
+}

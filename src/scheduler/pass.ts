@@ -1,3 +1,28 @@
+/*
+ * A scheduling pass. Suppose that a GPU job is first in line and fits nowhere, and a thousand mails
+ * wait behind it. The mails must start, without starving the job, and without a search for each of
+ * the other GPU jobs.
+ *
+ * A *class* is the tasks of one queue with the same requirements. The pass takes the next task from
+ * order.ts, and looks for a node: its own reserved one, else the best unreserved one, else a
+ * reserved one that admits it. A task prefers nodes on which it has not failed.
+ *
+ *   a node is found              the task is placed, and its room counts as used from here on
+ *   it excludes all that fit     a retried task is parked alone, and its class continues
+ *   only a reserved node fits    the next task of the class is tried, if a timeout could admit it
+ *   no node fits                 the whole class is parked (class-index.ts)
+ *
+ * The first task of a class that finds no node may reserve one (reservations.ts), unless it needs
+ * only one slot. Later tasks of its queue then leave it one start under the queue's limits.
+ * Otherwise they would reach the limit, which ends the reservation, and it would starve.
+ *
+ * - A pass never changes the state. It yields pairs, which `assign` checks again.
+ * - It stops early at `maxPairs`, at its budget, or when a reservation ends that earlier tasks may
+ *   have waited for. `run` then returns false, and another pass follows.
+ *
+ * Rules: docs/reference/placement-rules.md.
+ */
+
 import {
   avoidsNode,
   excludesNode,
@@ -72,7 +97,6 @@ const MAX_SEARCHED_LAST_ATTEMPTS = 256;
 /** A pass does that this often at most, to reach the tasks behind them. */
 const MAX_PASSED_LAST_ATTEMPTS = 10_000;
 
-/** One pass: takes tasks in order, and places each or parks its class. */
 export class Pass {
   readonly #context: PassContext;
   readonly #order: TaskOrder;
@@ -164,10 +188,7 @@ export class Pass {
     return isNew;
   }
 
-  /**
-   * Sets one start aside for a reservation that is ahead of this task, because using up the
-   * holder's limits would end its reservation. Returns whether that has changed the order.
-   */
+  /** Sets one start aside for a reservation ahead of this task. Returns whether it did. */
   #keepStart({ task, requirements, schedulingClass }: NextTask): boolean {
     const { reservations } = this.#context;
     if (reservations.all.length === 0 && this.#urgent === null) return false;

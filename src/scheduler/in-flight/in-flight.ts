@@ -1,3 +1,25 @@
+/*
+ * Batches in flight. Suppose that a worker with one slot reports a success, and another task waits.
+ * If the leader planned only after that report was applied, the slot would idle for two commits. So
+ * it foresees what proposed batches will do, and adds the assignment to the report's batch.
+ *
+ * From `add` until `remove`, a batch has one of three statuses:
+ *
+ *   known     It has only plain submits, starts and successes of jobs, assignments, ticks and
+ *             purges. The room that it frees and the tasks that it adds count at once.
+ *   unknown   It has anything else, such as a failure, a cancel, a delayed submit or a contested
+ *             unique key, or a timer is due. Only `apply` can tell which task is next.
+ *   unread    It follows an unknown batch. The first `add` after that one has left reads it.
+ *
+ * - The assignments of every batch count, so no task or room is planned twice.
+ * - What an unknown or unread batch frees or adds does not count. That costs a commit, but needs no
+ *   second copy of the rules. Planning ahead must never change which task gets a slot.
+ * - A wrong guess is safe. `assign` checks each pair again and skips a bad one, whose task keeps
+ *   waiting. A worker learns of an assignment only after its commit.
+ *
+ * Reasons: docs/decisions/scheduling.md#placing-ahead.
+ */
+
 import { withQueueDefaults } from '../../cluster/commands/queue-defaults.js';
 import type {
   NodeEntry,
@@ -29,7 +51,6 @@ type Pairs = Extract<Command, { type: 'assign' }>['pairs'];
 /** What one batch will change for placement when it is applied. */
 interface BatchEffect {
   readonly number: number;
-  /** unread: it follows a batch whose effect is unknown. Only its assignments count unless known. */
   status: 'unread' | 'known' | 'unknown';
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
@@ -51,12 +72,6 @@ interface BatchEffect {
 
 const NO_IDS: ReadonlySet<TaskId> = new Set();
 
-/**
- * What batches that are proposed but not applied yet will change for placement. With it a plan need
- * not wait for them (docs/decisions/scheduling.md). Their assignments always count. The capacity
- * that they free and the tasks that they add count only up to the first batch whose effect on the
- * order is unknown. A report may still be outdated: then `assign` rejects one pair of the plan.
- */
 export class InFlight {
   observer: PlacementObserver | null = null;
   /** The number of the last batch. */

@@ -1,3 +1,19 @@
+/*
+ * Which node a packed task gets. Suppose that an ordinary job fits best on the only node with an
+ * SSD. Plain best fit puts it there, and the next job that needs the SSD waits.
+ *
+ * Among the nodes on which the task fits, the first difference decides:
+ * 1. Fewer kinds of devices, so that ordinary work stays off the nodes with GPUs.
+ * 2. Nothing is *stranded*: no device, CPU or memory stays free but unusable for lack of the rest.
+ * 3. Less *scarcity*: the recent demand for such nodes, divided by their free supply.
+ * 4. The fuller node, so that whole nodes stay free.
+ *
+ * Demand and the usual size of a task are decaying sums over recent tasks. A new leader learns them
+ * anew. They only rank nodes, and never keep a task from a node on which it fits.
+ *
+ * Rules: docs/reference/placement-rules.md.
+ */
+
 import type { Requirements } from '../../cluster/state/entries.js';
 import { NO_DEVICES } from '../../model/model.js';
 import {
@@ -39,7 +55,6 @@ const DECAY = 0.9995;
 const REFRESH_STARTS = 16;
 const MAX_TRACKED_SCOPES = 128;
 
-/** Ranks nodes for packed tasks, by what recent tasks have asked for (docs/reference/placement-rules.md). */
 export class Packing<Scope> {
   readonly #groupsOf: (scope: Scope) => readonly NodeGroup[];
   /** The least recently used first. */

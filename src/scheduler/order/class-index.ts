@@ -1,3 +1,24 @@
+/*
+ * Parking. Suppose that 10,000 differently sized jobs wait in a full cluster, and one task ends.
+ * Comparing every job with every node again would make each pass cost the whole backlog.
+ *
+ * NodeIndex.clock rises whenever a node gains capacity. A class of equal tasks that fits nowhere is
+ * *parked*: it remembers the clock, and is later compared only with nodes that have gained since.
+ * Classes that differ only in CPU and memory share a *bucket*, which is a tree. A subtree is parked
+ * as a whole if its smallest request fits nowhere. A bucket is in one of four states:
+ *
+ *   awake       passes read it
+ *   asleep      nothing in it fits       until a class changes, or one of its nodes gains room
+ *   held        its queue is closed      until the pause or limit ends
+ *   unmatched   no node was suitable     until the nodes change (NodeIndex.version)
+ *
+ * Only awake buckets cost a pass anything. A needless wake-up costs time, but a missed one leaves a
+ * task waiting beside a free node. So a bucket's `wakeKeys` must cover every node that it could
+ * use.
+ *
+ * Reasons: docs/decisions/scheduling.md#the-incremental-scheduler.
+ */
+
 import type { SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
 import { narrowestSelector, selectNode } from '../../cluster/state/labels.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -60,10 +81,7 @@ export function park(branch: ClassBranch, clock: number, isSubtree: boolean): vo
 /** The NodeIndex.clock at which these classes were parked; 0 if one of them never was. */
 export const parkedAt = (values: ClassValues): number => -values[PARKED_AT];
 
-/**
- * The classes with due tasks. A bucket in which nothing fits sleeps, and costs a pass nothing, until
- * one of its classes changes or one of its nodes gains capacity.
- */
+/** The classes with due tasks. */
 export class ClassIndex {
   /** By queue. */
   readonly awake = new Map<string, Set<Bucket>>();

@@ -1,3 +1,25 @@
+/*
+ * Which task is next. Suppose that 250 videos fill all slots, and then a mail arrives in another
+ * queue. By age it would be last. It gets the next free slot, because its queue uses none.
+ *
+ * The first difference decides:
+ * 1. Instances go before jobs, so that no backlog starves a service.
+ * 2. The higher priority, in whichever queue.
+ * 3. The queue that uses the fewest slots for its weight. Equal ones take turns.
+ * 4. The group of that queue whose turn it is (queues/groups.ts).
+ * 5. The older task.
+ *
+ * That is a heap of queues, each with a heap of groups, each with a heap of *streams*: the tasks of
+ * one class in one group. `take` charges the slots, a turn and a start under the limits, so the
+ * order changes as the pass goes on. Skipping charges nothing.
+ *
+ * - A task that a pause or a limit holds back never appears, whatever its priority.
+ * - Batches in flight count as far as in-flight.ts foresees them.
+ * - All counters are copies. The state must not change while an order is in use.
+ *
+ * Step 3 is weighted max-min fairness over slots. Rules: docs/guides/queues.md#fairness.
+ */
+
 import type {
   Lane,
   QueueEntry,
@@ -102,13 +124,7 @@ function queueFirst(a: PassQueue, b: PassQueue): boolean {
   return lead === 0 ? ranksFirst(a, b) : lead < 0;
 }
 
-/**
- * The order of tasks in one pass of the scheduler: instances before jobs, so that no backlog starves
- * a service; then the highest priority; then the queue with the fewest slots per weight, ties in
- * turn; then the groups of that queue in turn; then the oldest.
- * Tasks that a pause or a limit holds back never appear. The state must not change meanwhile.
- * PERF: O(classes added + tasks in flight + log n for each task), whatever is held back.
- */
+/** PERF: O(classes added + tasks in flight + log n for each task), whatever is held back. */
 export class TaskOrder {
   readonly #state: ClusterState;
   readonly #inFlight: InFlight;

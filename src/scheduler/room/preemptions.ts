@@ -1,3 +1,23 @@
+/*
+ * Preemption. Suppose that an urgent job needs 4 cores, and preemptible jobs of a lower priority
+ * fill every node. They take seconds to stop, and the backlog must not take their room meanwhile.
+ *
+ * 1. `plan` takes waiting tasks in their ordinary order. If a node has room for one, nothing is
+ *    stopped. Otherwise room-search.ts chooses a node and the *victims* on it.
+ * 2. The task becomes the *holder* of a firm reservation there, which counts as load of the node. A
+ *    `preempt` command asks the victims to stop. If enough tasks are ending anyway, there is none.
+ * 3. `placeHolders` starts the task when the room is free, before any ordinary pass.
+ *
+ * The reservation also ends if the holder starts elsewhere, ends or is held back, or if the room
+ * will not come, as when a victim is stuck. The task may then choose victims a second time, but no
+ * third while those of its second choice remain.
+ *
+ * Only victims store anything: for whom they stop. A new leader rebuilds the reservations from
+ * those that have not ended. If all have ended, the task competes for their room by its priority.
+ *
+ * Reasons: docs/decisions/scheduling.md#preemption.
+ */
+
 import { excludesNode } from '../../cluster/queries/avoid.js';
 import { isEnding, isSurge, needsOnlyRoom, rankOf } from '../../cluster/queries/preemption.js';
 import type {
@@ -35,10 +55,6 @@ const MAX_VISITS = 20_000;
 /** A plan passes over this many tasks for reasons of their own, and then over whole classes. */
 const MAX_SKIPPED_TASKS = 512;
 
-/**
- * Chooses the jobs to stop for urgent work (docs/decisions/scheduling.md#preemption). Their room is
- * held by a firm reservation, which this class makes, ends and turns into a placement.
- */
 export class Preemptions {
   /** The last plan was cut short, so another one should follow without any event. */
   hasMore = false;

@@ -1,3 +1,28 @@
+/*
+ * Reservations. Suppose that a job needs 8 cores, and jobs of 1 core keep arriving. Each freed core
+ * would go to a small job, and the large one would never start. So it reserves a node, and becomes
+ * the *holder*. Its *claim* is what it needs, less what the next ending task is sure to free
+ * (claim.ts). Among tasks of one size that is zero, and nothing is reserved.
+ *
+ *   made    on the sampled node that timeouts will free first, else on the one that lacks least
+ *   moved   when another node gains room and promises an earlier start
+ *   ended   when a task of the holder's class and priority starts, anywhere; when the holder is
+ *           cancelled, changed or held by a limit; when its node closes; or by a higher priority
+ *
+ * Another task that fits may still start on the reserved node if:
+ * - it outranks the holder, or is a replica whose room is kept there;
+ * - it leaves the claim free; or
+ * - its timeout and stop timeout end it before those of the running tasks make room for the holder.
+ *   This is *backfill*. It trusts only timeouts, so it needs them on both sides.
+ *
+ * A node has at most one reservation, and a task reserves no node that an earlier waiting task
+ * could use. So a pool of equal nodes drains one node at a time. Nothing here is replicated: a new
+ * leader chooses again.
+ *
+ * Source: EASY backfilling (Lifka, 1995).
+ * Reasons: docs/decisions/scheduling.md#packing-and-reservations.
+ */
+
 import { specOf } from '../../model/spec.js';
 import { rankOf } from '../../cluster/queries/preemption.js';
 import { getInstanceLoad } from '../../cluster/queries/services.js';
@@ -38,7 +63,6 @@ const PATIENCE_MS = 30_000;
 /** A node does not drain if its tasks are this many times older than those of another. */
 const STUCK_FACTOR = 16;
 
-/** A node on which capacity is kept free for a blocked task, the holder. */
 export interface Reservation {
   readonly spec: TaskSpec;
   readonly requirements: Requirements;
@@ -68,7 +92,6 @@ export interface Opening {
   readonly slotsBefore: number;
 }
 
-/** The room that the leader holds for waiting work (docs/reference/placement-rules.md), in its memory only. */
 export class Reservations {
   /** Those that keep large tasks from starving. They move, and admit some other tasks. */
   all: readonly Reservation[] = [];

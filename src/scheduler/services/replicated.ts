@@ -1,3 +1,27 @@
+/*
+ * One step towards the desired replicas of a service. Suppose that three instances of v1 must
+ * become v2, with `maxSurge` 1 and `maxUnavailable` 0. The first plan starts one v2. When that is
+ * *available* (healthy for `minHealthyTime`), a plan stops one v1. When that has ended, a plan
+ * starts the next v2.
+ *
+ * No plan remembers an earlier one. Each takes these steps from the state alone:
+ * 1. Give up instances on lost nodes, once others are available in their place.
+ * 2. Stop pending instances that should be placed again.
+ * 3. Stop the surplus of the desired version, beginning with those that serve least.
+ * 4. Stop outdated instances, and those that must leave their node.
+ * 5. If the desired version has no room, replace missing instances by the old one, the *fallback*.
+ * 6. Start missing instances of the desired version. A failed one first waits for its backoff.
+ *
+ * - An update keeps `replicas - maxUnavailable` instances serving. A drain keeps all of them,
+ *   unless an instance must stop before its replacement starts.
+ * - A healthy outdated instance stops only if its replacement serves, or will have room.
+ * - No start exceeds `replicas + maxSurge`. Stopping instances count, but those that must leave
+ *   their node do not, unless they stop first.
+ * - An exclusive instance never exists beside another, and a single writer returns to its data.
+ *
+ * The two bounds are those of a Deployment in Kubernetes. Rules: docs/reference/service-rules.md.
+ */
+
 import { keepsFailing } from '../../cluster/queries/places.js';
 import { groupBy } from '../../model/multimap.js';
 import {
@@ -128,7 +152,6 @@ class ReplicatedPlanner {
     return Math.max(0, count - plan.update.maxUnavailable);
   }
 
-  /** An instance on a lost node is kept until another serves in its place. */
   #giveUpSilent(): void {
     const plan = this.#plan;
     if (plan.silent.length === 0) return;
@@ -163,8 +186,6 @@ class ReplicatedPlanner {
     }
     const inState = (state: string) => outdated.filter((each) => each.state === state);
     const [healthy, unhealthy] = [inState('healthy'), inState('unhealthy')];
-    // Unlike an update, a drain ignores `maxUnavailable` and keeps all replicas available, unless an
-    // instance must stop before its replacement starts.
     const stopsFirst = this.#isExclusive || plan.isSingleWriter;
     const minInDrain =
       stopsFirst && this.#strength === this.#desired ? plan.minHealthy : this.#strength;

@@ -1,3 +1,26 @@
+/*
+ * The repair of a log. Suppose that A and B have committed entry 9, which C lacks, and then B's
+ * disk loses it. If B voted for C, the entry would be overwritten. So B keeps a *mark*: the last
+ * index and term that it may have acknowledged.
+ *
+ *   marked     at a start that finds damage (storage/repair.ts). Or a heartbeat names an
+ *              acknowledged entry that the log lacks: then the mark's index is unbounded, and
+ *              `tailLost` makes the leader forget this server's acknowledgements
+ *   bounded    at each heartbeat it asks for the leader's last index, and lowers the mark to that
+ *   repaired   its commit index has reached the mark, or its log ends in a later term
+ *
+ * In the second case its log matches that of a later leader. That leader had no vote from this
+ * server while it lacked entries, and so has all that were committed.
+ *
+ * - A marked server neither campaigns nor grants votes or pre-votes. It acknowledges appends,
+ *   snapshots and heartbeats as usual, so it counts for commits and reads.
+ * - A repair ends once the server has caught up with a leader, without a new write or term.
+ * - Two marked servers of three are repaired if the third still leads. Otherwise nobody is elected.
+ *
+ * Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST'18).
+ * Proof: docs/decisions/disks.md#disk-damage.
+ */
+
 import type { RepairMark } from './entry.js';
 import type { StepResult } from './event.js';
 import { type LogIndex, plus, type ServerId, type Term } from './ids.js';
@@ -6,16 +29,7 @@ import type { RepairRequest, RepairResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
-/**
- * Whether a server has all entries again that it may have acknowledged before its disk lost them
- * (protocol-aware recovery: Alagappan et al., FAST'18; docs/decisions/disks.md). Until
- * then it neither campaigns nor votes, but accepts appends and snapshots as usual. It knows its
- * newest term and vote, and the last index and term that it may have acknowledged.
- *
- * It has all of them when that index is committed here, or when its log ends in a later term. In
- * the second case its log is that of a leader that was elected without this server's vote, and such
- * a leader has every entry that was committed with this server's acknowledgement.
- */
+/** Whether the server again has every committed entry that it may have acknowledged. */
 export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term): boolean =>
   commit >= repair.index || lastTerm > repair.term;
 

@@ -1,3 +1,26 @@
+/*
+ * The position file. Suppose that LevelDB silently loses its last batches, or somebody puts back an
+ * old copy. The database looks sound, but the server has forgotten votes and acknowledgements. So
+ * each batch is also recorded in a file beside it. Syncing that every time would double the syncs
+ * of a commit, so the file has two kinds of places:
+ *
+ *   slot   Synced. For a new term, a vote, the first entry of a term, or a batch beyond the last
+ *          slot's *reach* of 64 batches and 128 entries. Two alternate, so a torn write leaves one.
+ *   note   Not synced. For all other batches. It survives the process, but perhaps not a reboot.
+ *
+ * The newest readable one counts. It is written in parallel with its batch, and a crash may leave
+ * either without the other. So it names two heads: the acknowledged one, and the pending one.
+ *
+ * - Term and vote change only with a slot, so no reboot loses them.
+ * - The file is *exact* during the same boot of the machine, or after a clean close, whose slot has
+ *   no reach. The database may then be at either head, or one batch further.
+ * - Otherwise the database may be ahead by the reach and one batch. If it is lost too, the server
+ *   must assume that it has acknowledged the whole reach.
+ * - A database behind the acknowledged head has lost data (storage/repair.ts).
+ *
+ * Reasons: docs/decisions/disks.md#position-notes.
+ */
+
 import { crc32 } from 'node:zlib';
 import type { HardState, RepairMark } from '../raft/entry.js';
 import { logIndex, serverId, term } from '../raft/ids.js';
@@ -5,18 +28,6 @@ import type { Device } from './device.js';
 import type { Head } from './head.js';
 import { getUint53, setUint53 } from './record.js';
 
-/**
- * The position of the database, kept in a file beside it to detect that the database lost
- * acknowledged batches. It is written in parallel with each batch, so a crash may leave either
- * without the other. Therefore it names two heads: the last acknowledged one, and the one that the
- * pending batch leads to.
- *
- * It is written to a slot or to the note. A slot is synced. It is used for everything that must
- * survive the loss of the database (a new term, a vote, the first entry of a term), and when the
- * database exceeds the `reach` of the newest slot. The two slots alternate, so that a torn write
- * leaves the older one. The note is not synced: it survives the process, but a crash of the machine
- * may bring back an older one (docs/decisions/disks.md).
- */
 export interface Position {
   /** Counts slots and notes together. The valid position with the largest number is the newest. */
   readonly slotSequence: number;
@@ -179,12 +190,7 @@ export function repairBoundsFromPosition(
   };
 }
 
-/**
- * Whether a crash can leave this head together with the newest readable position. The head may be
- * one batch behind, if the pending batch was lost, or one ahead, if its slot or note was lost.
- * After a crash of the machine it may be ahead by all batches that had notes only. Any other head
- * means that acknowledged batches were lost, or that an old copy was restored.
- */
+/** Whether a crash can leave this head together with the newest readable position. */
 export function isHeadConsistent(
   head: Head,
   hash: number,

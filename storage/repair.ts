@@ -1,3 +1,23 @@
+/*
+ * The repair of a damaged directory. Suppose that a bit has flipped in entry 90 of a log that ends
+ * at 100. The peers can send those entries again, but until then this server must not vote. So the
+ * damaged data is dropped, and the head gets a *mark* with the old end of the log (raft/repair.ts).
+ *
+ *   what is damaged                           what stays                         mark
+ *   a log record up to the applied index      the state, and the log after it    no
+ *   a later log record                        the state, and the log before it   yes
+ *   nothing, but the database is an old copy  all of it                          yes
+ *   a state record, the head or the identity  only term and vote                 yes
+ *
+ * - The newest term and vote, and the end of the log, must be known. They come from the head if it
+ *   is intact and matches the position file (position.ts), else from that file, if both its slots
+ *   are readable. Otherwise the manager does not start.
+ * - The only voter does not start if it would need a mark, because nobody can restore its data.
+ * - The repair is one synced batch. Until it is durable, the evidence of the damage stays on disk.
+ *
+ * Source and proof: docs/decisions/disks.md#disk-damage.
+ */
+
 import type {
   Configuration,
   IndexedConfiguration,
@@ -39,16 +59,7 @@ import {
 } from './record.js';
 import { StorageError } from './storage.js';
 
-/**
- * Repairs a damaged directory so that it can be opened. Damaged data is dropped, and the head
- * records up to which entry acknowledged data may be missing. The core does not vote until its
- * peers have restored it (raft/repair.ts, docs/decisions/disks.md). The repair is one
- * synced batch.
- *
- * A repair must know the newest term and vote, and the end of the newest log. They come from the
- * head if it is intact and matches the slots, else from the slots. If they are unknown, or there is
- * no other manager, it rejects with an `unrepairable` error.
- */
+/** Repairs a damaged directory so that it can be opened, or rejects with an `unrepairable` error. */
 export async function repairDevice(
   device: Device,
   options: RepairOptions,

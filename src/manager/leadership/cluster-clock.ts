@@ -1,3 +1,21 @@
+/*
+ * The cluster's two clocks. Suppose that a leader's wall clock jumps eight days ahead. With one
+ * clock, retention would delete every finished task, and time could never be set back.
+ *
+ * The *time* is the `at` of each batch, and measures durations. It follows the leader's monotonic
+ * clock, and a new leader continues from the last handoff or the log. The *date* is the time plus a
+ * replicated offset. `synchronize` compares it with the date on which a majority of the managers
+ * agrees (wall-clocks.ts):
+ *
+ *   off by up to 2 s                          the time runs up to 0.1 % faster or slower
+ *   behind, after all managers were down      the time jumps ahead by that downtime, once
+ *   off by more in any other case             the offset changes, so only the date jumps
+ *
+ * The time never runs backwards. Without a majority that agrees, the date advances with the time.
+ *
+ * Reasons: docs/decisions/time.md#two-clocks.
+ */
+
 import type { Clock } from '../../shared/clock.js';
 import type { Command } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
@@ -9,11 +27,7 @@ const SLEW = 0.001;
 
 export type SetClock = Command & { readonly type: 'setClock' };
 
-/**
- * The cluster time during one leadership (docs/decisions/time.md). It follows the
- * monotonic clock, so it never runs backwards. A small difference from the date that the managers
- * agree on is slewed. A large one changes the offset between time and date, not the time.
- */
+/** The cluster time during one leadership. */
 export class ClusterClock {
   /** The last time in the log if all managers were down before this leadership, or else null. */
   readonly outageAt: ClusterTime | null;

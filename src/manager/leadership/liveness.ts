@@ -1,3 +1,23 @@
+/*
+ * Which nodes are lost. Suppose that the leader has had no heartbeat from w1 for a lease of 6 s. If
+ * w1 is dead, its tasks must move. But if the leader was stalled or cut off, that repeats work.
+ *
+ *   alive      each heartbeat renews its lease
+ *   silent     after a third of a lease. The other managers are told, in case one takes over
+ *   declared   after a whole lease, `due` returns it. A heartbeat now saves it only if the
+ *              commit of that declaration fails
+ *
+ * Three rules keep the leader from blaming nodes for its own trouble:
+ * - Leases run in *lease time*, which stops while the leader is stalled.
+ * - Under a new leader a node has a full lease, because it must find that leader first. One that
+ *   was silent under the last leader has half a lease.
+ * - If a lease expires while more than half of all nodes, and at least three, have sent nothing for
+ *   half a lease, the cause is probably the network. None is declared for up to `outageGraceMs`,
+ *   and those that return keep their tasks.
+ *
+ * Leases are only in the leader's memory. Reasons: docs/decisions/failover.md#leader-handoff.
+ */
+
 import type { NodeId, Session } from '../../model/ids.js';
 import type { MonotonicTime } from '../../model/time.js';
 
@@ -48,19 +68,8 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
 });
 
 /**
- * Decides which nodes are lost, from the heartbeats that the leader gets. Pure: time is a
- * parameter.
- *
- * Leases run in *lease time*, which stops while the leader is stalled, so that a pause of its own
- * process does not count against the nodes. All leases are equally long, so the map is ordered by
- * the last heartbeat and by expiry. PERF: while all nodes are well, only the first is checked.
- *
- * Under a new leader every node has a full lease, because it must find the leader first. Nodes that
- * were silent under the last leader have half a lease left (docs/decisions/failover.md).
- *
- * The outage grace period: if a lease expires while more than half of all nodes (and at least 3)
- * have been silent for half a lease, the cause is probably the network near this leader. Then no
- * node is declared lost for up to `outageGraceMs`, and nodes that are seen again keep their tasks.
+ * Pure: time is a parameter. PERF: all leases are equally long, so the map is ordered by expiry,
+ * and only the first is checked while all nodes are well.
  */
 export class Liveness {
   readonly #options: LivenessOptions;

@@ -1,11 +1,22 @@
+/*
+ * Detects copies of a disk. Suppose that m2 is restored from a snapshot of its 5th boot, after its
+ * peers have seen the 7th. It has forgotten votes and entries, and must not join. A counter is not
+ * enough, because the copy overtakes it by restarting.
+ *
+ * 1. Each boot gets a number and a random nonce, which are durable before the manager connects.
+ * 2. Its handshake lists the earlier boots, its *history*.
+ * 3. A peer admits it only if that contains the last boot that the peer has seen (`BootVerdict`).
+ *    The copy is `older` at boot 6, and `copied` from boot 7 on.
+ * 4. Peers store the newest history of each manager, and exchange them. If two histories disagree,
+ *    both disks are rejected for good.
+ *
+ * A copy passes if the peer knows no boot that it lacks, as with a snapshot of the latest run:
+ * docs/decisions/disks.md#which-rollbacks-nobody-can-detect.
+ */
+
 import type { ServerId } from '../../../raft/ids.js';
 import type { BootRecord } from '../../../storage/peer-book.js';
 
-/**
- * Detects copies of a disk. Each boot is durable before the manager connects to others, and a peer
- * accepts it only if its history contains the last boot that the peer has seen
- * (docs/decisions/disks.md).
- */
 export type { BootRecord };
 
 /** How many boots a history keeps up to the newest one that a peer has confirmed. */

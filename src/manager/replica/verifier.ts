@@ -1,3 +1,21 @@
+/*
+ * Verification of the replicas. Suppose that faulty memory changes a task on m3. Its log is sound,
+ * so Raft notices nothing, and m3 serves a wrong state.
+ *
+ * 1. A `verify` entry in the log names a revision. Each manager writes its state exactly there.
+ * 2. It hashes a snapshot of that in the background (digest.ts), while `apply` continues.
+ * 3. The managers exchange their digests outside the log, and each compares them:
+ *
+ *   a majority of the voters has its digest     it is confirmed
+ *   a majority of the voters has another        it has *diverged*, and leaves service for good
+ *   the digests differ, without a majority      all keep serving, and an alert asks a person
+ *
+ * Each manager judges only itself, so none has to trust the leader, which can diverge too. A
+ * majority needs at least two digests, and those of learners decide nothing. Nothing is repaired.
+ *
+ * Source: CockroachDB's consistency checker. Reasons: docs/decisions/state.md#the-state-digest.
+ */
+
 import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Divergence } from '../../../storage/peer-book.js';
@@ -47,11 +65,6 @@ interface Scan {
 
 type ManagerResult = Verification['managers'][number];
 
-/**
- * Hashes the state at each `verify` entry, and compares the digest with those of the other
- * managers. Each manager judges only itself, so none has to trust the leader
- * (docs/decisions/state.md).
- */
 export class Verifier {
   /** Set for good once this manager's state differed from a majority's. */
   divergence: Divergence | null;

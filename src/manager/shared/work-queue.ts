@@ -1,9 +1,28 @@
+/*
+ * Overload. Suppose that thousands of sockets are readable at once. If the leader served them all
+ * first, its heartbeats would be late, and the election would cause yet more load. So that work
+ * runs in *slices* of 10 ms, between which the event loop serves Raft. It has three classes:
+ *
+ *   worker    reports and registrations   first
+ *   request   other calls of the API      next, but with at least a tenth of the time
+ *   submit    new tasks                   last, but with at least a thirtieth
+ *
+ * A job runs at once if nothing is ahead of it and the slice has time left. Otherwise it waits in
+ * the order of its class. A class that has not been empty for 2 s is overloaded, and rejects the
+ * jobs that have waited for over 500 ms. The delay tells a burst from overload on a machine of any
+ * speed, which a queue's length would not.
+ *
+ * - A rejected job has not run, so its caller can repeat it. One without `reject` is never shed.
+ * - A running job is never interrupted. Long work must `yield`.
+ *
+ * Source: CoDel (RFC 8289). Reasons: docs/decisions/failover.md#overload.
+ */
+
 import Denque from 'denque';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
-/** By priority: reports and registrations, other API requests, new tasks. */
 export const WORK_CLASSES = ['worker', 'request', 'submit'] as const;
 export type WorkClass = (typeof WORK_CLASSES)[number];
 
@@ -45,10 +64,6 @@ class Lane {
   shed = 0;
 }
 
-/**
- * Runs the work of workers and clients in slices, between which the event loop serves Raft, and
- * sheds load by the time that jobs wait (docs/decisions/failover.md). Jobs of a class run in order.
- */
 export class WorkQueue {
   readonly #clock: Clock;
   readonly #host: WorkQueueHost;

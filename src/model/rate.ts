@@ -1,11 +1,26 @@
+/*
+ * The arithmetic of limits. Suppose that an API allows ten calls a minute, and a hundred tasks are
+ * due. A token bucket with ten tokens would start ten at once, and nine more within that minute. So
+ * a limit allows a burst only if it asks for one:
+ *
+ *   10 a minute             one start every 6 s
+ *   90 a minute, burst 10   ten at once, and then 90 a minute
+ *   1,000 a day             a *quota*: no `burst`, and a period above a minute. It is paced as if
+ *                           its period were a minute, and a sliding window keeps it within `max`
+ *
+ * A bucket stores the tokens that are spent, as its `level`. A start adds `per`, and each
+ * millisecond drains `refillOf`, which avoids fractions. A null bucket has its whole burst left.
+ * The window is a flat list of pairs: the time of a counter's last start, and its count.
+ *
+ * - Without `burst`, no period has more than `max` starts. The bucket holds 50 ms of starts, so
+ *   that a late leader can catch up, and refills that much more slowly.
+ * - A counter expires one period after its last start, which errs on the safe side.
+ *
+ * Reasons: docs/decisions/scheduling.md#queues-and-groups.
+ */
+
 import type { RateBucket, RateLimit, StartLimits, TokenBucket } from './queue.js';
 import type { ClusterTime } from './time.js';
-
-/*
- * The arithmetic of limits. A token bucket paces the starts, and a null bucket has its whole burst
- * left. A *quota* is a limit without `burst` whose period is longer than a minute. It is paced as if
- * its period were a minute, and a sliding window of counters keeps each period within `max`.
- */
 
 const QUOTA_SPREAD_MS = 60_000;
 /** The counters of a period. A start may count for as long as one of them covers, beyond `per`. */

@@ -1,3 +1,30 @@
+/*
+ * The circuit breaker of a node. Suppose that the disk of w3 is full, so that every resize fails
+ * there at once. It always has a free slot, and would fail the whole backlog. But bad inputs fail
+ * too, and must not close a healthy node. So a node is judged only by comparison with its peers.
+ *
+ * A node has a decaying failure rate for each kind of work that has lately failed there, and a
+ * *mixed* one that pools the kinds with few failures. Each rate has a verdict:
+ *
+ *   outlier    It fails clearly more often than its peers. It is the last choice for that work.
+ *   slowed     An outlier fails while a better node exists, and peers have lately started or
+ *              completed that work. It pauses between starts.
+ *   degraded   It still fails after peers have completed newer tasks, and at least eight in all,
+ *              which rules out an outage. A failure of a paced start then costs no attempt.
+ *
+ * A slowing is reviewed every 30 s, and ends unless the peers still get that work done. Successes
+ * shorten the pause, then end the verdict, and at last delete the rate.
+ *
+ * - A node is never closed. A pause is at most 5 s until a peer has succeeded, 45 s until the node
+ *   is degraded, and 3 minutes after that (state/health.ts).
+ * - Only jobs count, and only failures of those that another node could have run.
+ * - Work that has not failed on the node is not slowed.
+ * - Rates are replicated, so a failover changes no verdict.
+ *
+ * Source: Envoy's outlier detection by success rate. Reasons and measurements:
+ * docs/decisions/attempts.md#broken-nodes.
+ */
+
 import { isJob } from '../../model/kind.js';
 import type { FailureRate } from '../../model/model.js';
 import {
@@ -31,12 +58,6 @@ import { FAILURE_RATE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { hasRule } from '../../model/versions.js';
-
-/*
- * Outlier detection by failure rate (docs/decisions/attempts.md). A node that fails some work clearly
- * more often than its peers is an *outlier*, and the last choice for that work. It is also *slowed*,
- * which leaves slots free, but only for as long as its peers get that work done.
- */
 
 /** A rate covers about this many starts, and two more for each attempt that the node runs. */
 const WINDOW_STARTS = 24;
@@ -107,7 +128,6 @@ function recordRecovery({ state }: ApplyContext, node: NodeEntry, work: string):
 /** Called before a failed attempt ends. Returns whether the node is to blame, not the task. */
 export function recordFailure(context: ApplyContext, task: TaskEntry, node: NodeEntry): boolean {
   const { state } = context;
-  // A task that no other node could run says nothing about this one.
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
   const before = findOutlier(node, task);
   const wasPaced = isPaced(state, task, node);

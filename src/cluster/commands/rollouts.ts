@@ -1,3 +1,31 @@
+/*
+ * How a service goes from one version to another. Suppose that v1 serves, and v2 crashes at every
+ * start. The service must return to v1 by itself, unless v2 may have changed its data.
+ *
+ * `version` is the desired version, and `stableVersion` the last whose rollout was completed. This
+ * file changes those and the state of the rollout. The leader's controller then replaces instances
+ * (src/scheduler/services/).
+ *
+ *   any           -> progressing   a new version is desired
+ *   progressing   -> complete      all replicas run it, and are available
+ *   progressing   -> rollingBack   it fails, and the *fallback* becomes the desired version
+ *   progressing   -> failed        it fails without a fallback, and stays the desired version
+ *   rollingBack   -> rolledBack    all replicas run the fallback, and are available
+ *   failed        -> complete      its instances become available after all
+ *
+ * A rollout fails after more than `maxFailures` failures, at its progress deadline, or with its
+ * `beforeRollout` task. A lost node is no failure. The fallback is the stable version, or else the
+ * last that has served. There is none if either version is a single writer, and the new one may
+ * have run: the old code might not understand the data.
+ *
+ * - A version with a `hold` starts no instance until its dependencies and `beforeRollout` allow it.
+ *   The previous version is kept running meanwhile.
+ * - An automatic rollback also takes back the replicas that the update has added.
+ * - At its deadline, a rollout that lacks only such added replicas is complete instead of failing.
+ *
+ * Reasons: docs/decisions/services.md#five-rules.
+ */
+
 import { updateKeptRoom } from '../state/kept-room.js';
 import { findPlaces } from '../queries/places.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
@@ -21,8 +49,6 @@ import {
 } from '../queries/services.js';
 import { followReferences } from '../queries/addresses.js';
 import type { ApplyContext } from '../state/state.js';
-
-/* How a service goes from one version to another. */
 
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */
 export function putService(context: ApplyContext, service: Service, isEvent = true): void {

@@ -1,3 +1,25 @@
+/*
+ * What happens when a unique key is taken, at a submit or when a member of a workflow is ready.
+ * Suppose that A rebuilds an index, and two changes submit B and C with its key. With `coalesce`, B
+ * waits for A, and C replaces B. So one more rebuild follows, with the newest input.
+ *
+ * A key has one *holder* and at most one *waiter*. The newer of them is the new task's *rival*.
+ *
+ *   reject     the new task is refused with `uniqueConflict`
+ *   ignore     the new task is dropped, and the caller gets the rival
+ *   replace    holder and waiter are cancelled. The new task starts when the holder has ended
+ *   coalesce   the rival is cancelled, unless it runs or has begun its steps
+ *
+ * - A rival of another kind or handler is always a conflict.
+ * - No input is overwritten. Every submit has its own id, so a late repeat brings back no old
+ *   input.
+ * - A successor inherits the backoff, or a stream of submits would flood a failing service.
+ * - With `coalesce` it inherits the place in the queue too, or a key that changes faster than the
+ *   backlog drains would never run. It does not in a group or an ordered queue.
+ *
+ * Rules: docs/guides/tasks.md#unique-keys.
+ */
+
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import { hasHistory } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
@@ -18,8 +40,6 @@ import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { withOptions } from '../../model/spec.js';
 import { addTask, cancel, type CarriedOver } from './tasks.js';
-
-/* What happens when a unique key is taken: at a submit, or when a member of a workflow is ready. */
 
 /** The newest task that has a key or waits for it. */
 export interface Rival {

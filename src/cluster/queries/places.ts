@@ -1,4 +1,25 @@
-/* Which places the replicas of a service have (docs/decisions/services.md#places). */
+/*
+ * The places of replicas. Suppose that a database crashes on a node for which a thousand jobs wait.
+ * If its room were free during the second before its restart, jobs would take it for hours.
+ *
+ * So a service stores, for each node, how many replicas belong there and the room that they need.
+ * `findPlaces` derives that from its instances and its former places, at every change.
+ *
+ *   occupied   an instance that is not stopping uses the place
+ *   vacant     none does. The room is *kept*: `assign` starts no job in it
+ *
+ * Room is *owned*, or *awaited* while other tasks have yet to free it. Awaited room keeps new jobs
+ * out, but not a replica that returns to room which it owns. Otherwise a waiting service would keep
+ * a crashed database down.
+ *
+ * - Kept room changes in the command that ends an instance, so no race or failover lets a job in.
+ * - A vacant place stays only while a replica needs it. An update also keeps room for its surge and
+ *   its rollback, and a replica that keeps failing gets a second place.
+ * - Of too many vacant places, those with the service's data stay first, and then the owned ones.
+ *
+ * Reasons: docs/decisions/services.md#places.
+ */
+
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { groupBy } from '../../model/multimap.js';
@@ -201,7 +222,6 @@ function dropSurplus(service: Service, needs: readonly Need[], sites: readonly S
   const isUsable = ({ node, fitting }: Site): boolean => !isLeaving(node) && fitting[0] !== 0;
   const usable = sites.filter(isUsable);
   const others = sites.filter((site) => !isUsable(site));
-  // An update keeps the room of its surge, and a replica that keeps failing gets a second place.
   const isFailing = (each: ObservedInstance) => each.state !== 'healthy' && keepsFailing(each);
   const spare =
     (isUpdating ? service.update.maxSurge : 0) +

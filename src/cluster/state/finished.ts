@@ -1,3 +1,24 @@
+/*
+ * Packs of finished tasks. Suppose that a million results are kept. They do not fit into the heap,
+ * but every submit must find out whether its id was used. So they are on disk in finishing order,
+ * up to 64 in a *pack*. Memory has a summary of each pack, its *head*, and an index from the hash
+ * of an id to its pack, so that a new id rarely needs a read.
+ *
+ *   open        new tasks join it, until it is full or the state is written
+ *   unflushed   its current content is not yet readable on disk, so it stays in memory
+ *   stored      it is read from disk on demand
+ *
+ * Each task has a *slot*, numbered by its finishedSeq. Removing a task replaces its slot with a
+ * tombstone, and makes the pack unflushed again. A pack with nothing left is deleted.
+ *
+ * - Replicas write at different times, so their packs begin at different tasks. Their slots are
+ *   equal. Commands must therefore see only slots, and no outcome may depend on a pack's bounds.
+ * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, and a `retried`
+ *   or `empty` one does not.
+ *
+ * Formats: docs/internals/state.md. Reasons: docs/decisions/state.md#packs.
+ */
+
 import {
   type FinishedHeader,
   finishedKey,
@@ -21,11 +42,6 @@ import type { FinishedState, FullTask } from '../../model/model.js';
 import { queueOf, toSchedulingQueue } from '../../model/queue.js';
 import type { TaskKind } from '../../model/kind.js';
 
-/**
- * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
- * Removing a task rewrites its pack. Replicas may differ in where packs begin, but not in what a
- * slot holds (docs/decisions/state.md).
- */
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */
   readonly index: FinishedIndex;
@@ -62,10 +78,7 @@ export type RecordLookup = (key: string) => Uint8Array | undefined;
 
 export type { Tombstone } from './finished-pack.js';
 
-/**
- * The place of one finished task, and all that commands see of the packs. It shows nothing of its
- * neighbours, because those differ between replicas. It is valid until the next `Slot.replace`.
- */
+/** The place of one finished task. It is valid until the next `Slot.replace`. */
 export class Slot {
   readonly id: TaskId;
   readonly state: SlotState;

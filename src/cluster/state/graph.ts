@@ -1,3 +1,27 @@
+/*
+ * The dependencies and workflows of unfinished tasks. Suppose that `build` fails, and 20,000 tasks
+ * depend on it. Ending them all in one batch would block every manager, but none of them may start
+ * meanwhile. So knowing is separate from acting:
+ *
+ * 1. When a task ends or is retried, the counters of its direct dependents change at once. `isHeld`
+ *    reads those, so whether a task may start never depends on how far a cascade has come.
+ * 2. A node that must act enters `pendingWork`. Each batch does a bounded part of that
+ *    (commands/workflows.ts), which ends tasks, and so leads to step 1 again.
+ *
+ * The first row that fits says what its dependencies mean for a pending task:
+ *
+ *   broken    one has failed or was cancelled, but had to succeed   it ends, even if others run
+ *   stale     the same, but before this task was retried            it ends after a grace period
+ *   open      one is unfinished                                     it waits
+ *   skipped   one was skipped, or a needed failure has not come     it is skipped
+ *
+ * - A task that ends before its own dependencies leaves an *early end*, and counts as open until
+ *   they have ended. So a cleanup behind it does not start while earlier tasks still run.
+ * - Only WorkflowRecords and EarlyEnds are stored. A restart derives the rest from the tasks.
+ *
+ * Rules: docs/reference/workflow-rules.md. Reasons: docs/decisions/workflows.md.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -88,7 +112,6 @@ interface End extends Ending {
   readonly isEarly: boolean;
 }
 
-/** A task that has ended before its dependencies. Its dependents do not start until those end. */
 export interface EarlyEnd {
   readonly id: TaskId;
   readonly queuedSeq: number;
@@ -155,11 +178,6 @@ const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): GraphNo
   isUnsettled: false,
 });
 
-/**
- * The dependencies and workflows of unfinished tasks. Only WorkflowRecords and EarlyEnds are stored;
- * the rest follows from the tasks. Its counters are exact after every change, so whether a task may
- * start never depends on how far a cascade has come (docs/decisions/workflows.md).
- */
 export class TaskGraph {
   readonly nodes = new Map<TaskId, GraphNode>();
   readonly earlyEnds = new Map<TaskId, GraphNode>();

@@ -1,3 +1,24 @@
+/*
+ * Packs of unfinished tasks. Suppose that 10,000 small tasks are submitted in a second. A record
+ * for each would cost a key, a checksum and a call of LevelDB, which is more than the task itself.
+ * So the tasks of 16 consecutive queuedSeqs share a record, their *pack*. A large task has its own.
+ *
+ *   clean     its record is current
+ *   dirty     a task in it was added, changed or deleted (`markDirty`)
+ *   encoded   `encodeDirty` has its bytes ready. Another change makes it dirty again
+ *
+ * `takeDirty` encodes the rest, and passes all records to the next write of the state.
+ *
+ * - A task's pack follows from the task alone (pack-number.ts), so all replicas have the same
+ *   packs.
+ * - Any change rewrites the whole pack, once for each write. That is cheap, because tasks that were
+ *   submitted together usually run together. Scattered changes cost up to 16 times as much.
+ * - An empty pack is deleted. One that fills and empties before it is encoded is never written.
+ * - A pack above 4 MiB is stored as one record for each task, and joined again when it shrinks.
+ *
+ * Finished tasks have other packs: finished.ts. Formats: docs/internals/state.md.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { encodeUnfinishedPack, isSplitKey, type RecordChange, splitKey } from '../codec/records.js';

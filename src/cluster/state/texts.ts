@@ -1,3 +1,19 @@
+/*
+ * Texts on disk. Suppose that 500,000 reminders wait for next week. Most of their memory would be
+ * their *texts*: the short input, the labels and the headers. Those are on disk already, and the
+ * scheduler reads none of them. So in a large backlog a replica drops them:
+ *
+ *   held      in the task, at least until a write of its pack (task-store.ts) is durable
+ *   dropped   the task has their sizes in their places
+ *   cached    `readTexts` has read the whole pack back. The oldest cached pack is evicted first
+ *
+ * - A read returns a copy. The task in the state never gets its texts back.
+ * - Held and cached texts share one budget. Rewriting a pack reads its texts, but caches nothing.
+ * - Replicas drop at different times, so no outcome may depend on which texts are in memory.
+ *
+ * Reasons and limits: docs/decisions/state.md#texts-on-disk.
+ */
+
 import { invariant } from '../../model/invariant.js';
 import type { FullTask, Task } from '../../model/model.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
@@ -7,12 +23,6 @@ import type { TaskEntry } from './entries.js';
 import type { RecordLookup } from './finished.js';
 import { keyOf, packOf } from './pack-number.js';
 import { droppableBytes, textSize } from './sizes.js';
-
-/*
- * The *texts* of a task are its short input, its labels and its headers. In a large backlog a replica
- * drops them from memory once their pack is on disk, and leaves their sizes in their places. No
- * outcome depends on which texts a replica holds (docs/decisions/state.md#texts-on-disk).
- */
 
 type Texts = Pick<FullTask, 'input'> & Pick<FullTask['own'], 'labels' | 'headers'>;
 

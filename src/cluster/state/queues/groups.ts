@@ -1,3 +1,25 @@
+/*
+ * The groups of a queue. Suppose that one tenant has a million tasks waiting at its concurrency
+ * limit, and another submits one. That task must be next, and finding it must not cost a scan.
+ *
+ * The tasks of one group in one scheduling class are a *lane*. Each class has a heap of the lanes
+ * whose group may start a task. A change only *touches* a group. At the end of the batch,
+ * `settleGroup` finds its state:
+ *
+ *   open     its lanes with due tasks are in those heaps. If ordered, only that of its first task
+ *   closed   by a halt, a postponement, its order or a limit. Its tasks cost a pass nothing
+ *   idle     it has no tasks. It is dropped once its rate bucket and postponement have run out
+ *
+ * Among equal priorities, the lowest *turn* is next, and a start sends its group to the end. A
+ * group that had nothing due goes first, as in fq_codel (RFC 8290). It gets a turn from four rounds
+ * ago: at the very front, a stream of new groups would starve the busy ones.
+ *
+ * - Turns belong to the group, so a tenant gains nothing by varying its requests.
+ * - Only the bucket and the postponement are stored. Turns are not, so no outcome of `apply` may
+ *   depend on them.
+ * - Each group links its unfinished tasks, so that `ordered` can be switched on at any time.
+ */
+
 import { groupSeqOf, placeOf, type Task } from '../../../model/model.js';
 import {
   getGroupLimits,
@@ -18,8 +40,6 @@ import type {
 import { Heap, setHeapIndex } from '../heap.js';
 import { rateOpensAt, rateRecoversAt } from '../../../model/rate.js';
 import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.js';
-
-/** The groups of a queue, and the index of those that may start a task (docs/decisions/scheduling.md). */
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>
   (b.priority - a.priority || a.turn - b.turn || a.queuedSeq - b.queuedSeq) < 0;

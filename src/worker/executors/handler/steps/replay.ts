@@ -1,3 +1,29 @@
+/*
+ * Replay. Suppose that a handler charges a card, sleeps for three days, and ships. A running
+ * function cannot be stored, so it runs again from its first line, and must not charge twice.
+ *
+ * A task has an append-only *history*, which the log orders. Attempts append the outcomes of steps
+ * and the beginnings of waits. Managers append the ends of waits, and a cancel. This file folds
+ * those entries into what steps.ts must do with each call of the handler:
+ *
+ *   no entry                       it is new: a step runs its body, and a wait is appended
+ *   `step`, `failure`              it gets the stored value or error, and no body runs
+ *   `backoff`                      the step waits, and tries again after the `end` of that wait
+ *   `sleep`, `wait`, `children`    it waits, until an `end` refers to that entry
+ *
+ * A retry of the task appends `reopen`, which withdraws an entry. A step whose failure is withdrawn
+ * is new again, with all its tries.
+ *
+ * - Calls match by name, not by position, so a deploy may move them. A renamed step is a new one.
+ * - The handler gets an answer only when it is stored, in the order of the history (turns.ts). So a
+ *   first run and a replay are the same code, and a race has the same winner in both.
+ * - A body whose outcome was not stored runs again. A step that runs at most once notes `started`
+ *   first, and then fails instead.
+ *
+ * An entry's `seen` is how much of the history the handler had received when it caused that entry.
+ * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md#one-history.
+ */
+
 import type { SerializedValue } from '../../../../model/payload.js';
 import type { HistoryEntry } from '../../../../model/history.js';
 import { decodeValue } from '../../../../shared/payload.js';

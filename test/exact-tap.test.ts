@@ -1,6 +1,6 @@
 /** The assertions of exact-tap.ts fail where tap's own would pass. */
 import t, { Test } from './exact-tap.js';
-import { containing } from './pattern.js';
+import { containing, findMismatches } from './pattern.js';
 
 /** Runs the assertion in a test of its own, whose result does not count. */
 async function passes(assertion: (t: Test) => unknown): Promise<boolean> {
@@ -79,4 +79,12 @@ t.test('t.notMatch does not pass on a missing value', async (t) => {
     passes((t) => t.notMatch(undefined, /secret/)),
     TypeError,
   );
+});
+
+t.test('a long array that lacks an element is reported by its first difference', async (t) => {
+  const tasks = Array.from({ length: 200 }, (_, id) => ({ id }));
+  t.same(findMismatches({ tasks: tasks.filter(({ id }) => id !== 150) }, { tasks }), [
+    'value.tasks has 199 elements, not 200',
+    'value.tasks[150].id is 151, not 150',
+  ]);
 });

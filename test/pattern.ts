@@ -26,6 +26,18 @@ function matchesWhole(value: unknown, pattern: unknown): boolean {
 
 const show = (value: unknown): string => inspect(value, { depth: 4, breakLength: Infinity });
 
+/** Nobody finds one missing element in the print of a longer array. */
+const MAX_SHOWN_ELEMENTS = 10;
+
+/** After a missing or added element all others are shifted, so only the first difference helps. */
+function findFirstDifference(value: unknown[], pattern: unknown[], path: string): string[] {
+  for (let at = 0; at <= pattern.length; at++) {
+    const mismatches = findMismatches(value[at], pattern[at], `${path}[${at}]`);
+    if (mismatches.length > 0) return mismatches;
+  }
+  return [];
+}
+
 /**
  * Returns a line for each place where `value` does not match `pattern`.
  *
@@ -37,6 +49,11 @@ const show = (value: unknown): string => inspect(value, { depth: 4, breakLength:
 export function findMismatches(value: unknown, pattern: unknown, path = 'value'): string[] {
   if (Array.isArray(pattern) && Array.isArray(value) && pattern.length === value.length)
     return pattern.flatMap((each, at) => findMismatches(value[at], each, `${path}[${at}]`));
+  if (Array.isArray(pattern) && Array.isArray(value) && pattern.length > MAX_SHOWN_ELEMENTS)
+    return [
+      `${path} has ${value.length} elements, not ${pattern.length}`,
+      ...findFirstDifference(value, pattern, path),
+    ];
   if (listsKeys(pattern) && isObject(value)) {
     const keys = [
       ...(pattern instanceof Error ? ['name', 'message'] : []),

@@ -113,11 +113,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.cluster = new ClusterApi(caller);
     this.timeoutMs = caller.timeoutMs;
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
-    this.#waiter = new TaskWaiter({
-      clock: caller.context.clock,
-      ...caller.limitsFor(),
-      poll: (id, query, limits) => caller.request('getTask', { params: { id }, query }, limits),
-    });
+    this.#waiter = new TaskWaiter(caller);
   }
 
   /**

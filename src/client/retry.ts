@@ -2,7 +2,7 @@ import type { Clock } from '../shared/clock.js';
 import type { UnaryTransport, RequestResult } from '../protocol/transport.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../protocol/http.js';
-import { type RouteName, routes } from '../protocol/routes.js';
+import { isWrite, type RouteName, routes } from '../protocol/routes.js';
 import { jitter, type Random } from '../shared/random.js';
 import type { Managers } from './managers.js';
 import { parseDurationOption } from './duration.js';
@@ -102,6 +102,8 @@ export async function execute<Name extends RouteName>(
     }
     let waitMs = 0;
     if (result.kind === 'unreachable') {
+      // An abort says nothing about the manager.
+      limits.signal?.throwIfAborted();
       if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineAt) {
         last = `${address}: ${result.reason}`;
         managers.markUnreachable(address, result);
@@ -137,9 +139,8 @@ export async function execute<Name extends RouteName>(
       await pause(clock, Math.min(waitMs, Math.max(0, deadlineAt - clock.nowMs())), limits.signal);
   }
   limits.signal?.throwIfAborted();
-  const write = routes[name].method !== 'GET';
   const summary = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
-  if (write && ambiguous)
+  if (isWrite(name) && ambiguous)
     throw new QuorateError(
       'outcomeUnknown',
       `${summary} It may have been carried out: repeating it with the same id is safe.`,

@@ -1,12 +1,13 @@
 import { setMaxListeners } from 'node:events';
 import type { Clock } from '../shared/clock.js';
 import type { Progress } from '../model/model.js';
-import type { QueryOf } from '../protocol/http.js';
 import { checkOptions } from './check-options.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
-import type { RetryLimits } from './retry.js';
+import type { Caller } from './caller.js';
+import { isId } from '../model/ids.js';
+import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The options of `getTask` and `workflows.get`. */
@@ -47,7 +48,6 @@ export class WaitTimeoutError extends Error {
 }
 shareAcrossCopies(WaitTimeoutError, 'WaitTimeoutError');
 
-const POLL_MS = 20_000;
 /** Polls are short while other waiters have none, so that every waiter gets its turn. */
 const SHORT_POLL_MS = 1000;
 const MAX_POLLS = 200;
@@ -59,22 +59,30 @@ const LATE_MS = 500;
 const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
 const TIMED_OUT: ReadonlySet<ErrorCode> = new Set(['noLeader', 'outcomeUnknown', 'overloaded']);
 
-interface WaiterOptions {
-  readonly clock: Clock;
-  readonly timeoutMs: number;
-  readonly attemptMs: number;
-  /** Long-polls a task: resolves when it is finished, or as `query` says. */
-  readonly poll: (id: string, query: QueryOf<'getTask'>, limits: RetryLimits) => Promise<TaskView>;
+/** One step of a wait, which ends with the task or its next progress at the latest. */
+interface Poll {
+  readonly id: string;
+  readonly query: { readonly progressAfter?: number };
+  readonly deadlineAt: number;
+  readonly signal: AbortSignal | undefined;
 }
 
-/** Waits for the end of tasks, with a limited number of long polls at a time. */
+/**
+ * Waits for the end of tasks. Concurrent waits share a wait set. A wait polls its task by itself if
+ * it is the only one, which saves a request, or if the managers refuse to share it.
+ */
 export class TaskWaiter {
-  readonly #options: WaiterOptions;
+  readonly #caller: Caller;
+  readonly #clock: Clock;
+  readonly #set: WaitSet;
   readonly #polls: Semaphore;
+  #open = 0;
 
-  constructor(options: WaiterOptions) {
-    this.#options = options;
-    this.#polls = new Semaphore(MAX_POLLS, options.clock);
+  constructor(caller: Caller) {
+    this.#caller = caller;
+    this.#clock = caller.context.clock;
+    this.#set = new WaitSet(caller);
+    this.#polls = new Semaphore(MAX_POLLS, this.#clock);
   }
 
   /** See Client.waitFor. */
@@ -82,46 +90,73 @@ export class TaskWaiter {
     checkOptions('waitFor', options, { signal: true, timeout: true, onProgress: true });
     const { signal, timeout, onProgress } = options;
     const timeoutMs = parseDurationOption('timeout', timeout ?? Number.POSITIVE_INFINITY);
-    const polls = this.#polls;
-    const { clock, attemptMs, poll } = this.#options;
-    const deadlineAt = clock.nowMs() + timeoutMs;
+    const deadlineAt = this.#clock.nowMs() + timeoutMs;
     // A program can use one signal for many waits: that is no leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     let task: TaskView | null = null;
     let lastProgress = '';
-    for (;;) {
-      signal?.throwIfAborted();
-      if (!(await polls.acquire(deadlineAt, signal))) {
-        signal?.throwIfAborted();
-        throw new WaitTimeoutError(id, timeoutMs, task);
-      }
-      try {
-        const leftMs = deadlineAt - clock.nowMs();
-        if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs, task);
-        const waitMs = Math.max(0, Math.min(Math.floor(leftMs), getPollMs(polls.waiting)));
-        const limits = {
-          attemptMs: attemptMs + waitMs,
-          timeoutMs: Math.min(this.#options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
-        };
-        const query: QueryOf<'getTask'> = { wait: waitMs };
-        if (onProgress !== undefined) query.progressAfter = task?.revision ?? 0;
-        task = await poll(id, query, signal === undefined ? limits : { ...limits, signal });
-      } catch (error) {
-        if (
-          error instanceof QuorateError &&
-          TIMED_OUT.has(error.code) &&
-          clock.nowMs() >= deadlineAt
-        )
-          throw new WaitTimeoutError(id, timeoutMs, task);
-        throw error;
-      } finally {
-        polls.release();
-      }
-      if (task.progress != null && JSON.stringify(task.progress) !== lastProgress) {
-        lastProgress = JSON.stringify(task.progress);
-        onProgress?.(task.progress);
-      }
-      if (FINISHED.has(task.state)) return task;
+    this.#open += 1;
+    try {
+      // Lets the caller begin its other waits, so that the first does not seem to be alone.
+      await Promise.resolve();
+      do {
+        const query: Poll['query'] =
+          onProgress === undefined ? {} : { progressAfter: task?.revision ?? 0 };
+        const polled = await this.#poll({ id, query, deadlineAt, signal });
+        if (polled === 'expired') break;
+        task = polled;
+        if (task.progress != null && JSON.stringify(task.progress) !== lastProgress) {
+          lastProgress = JSON.stringify(task.progress);
+          onProgress?.(task.progress);
+        }
+        if (FINISHED.has(task.state)) return task;
+      } while (this.#clock.nowMs() < deadlineAt);
+    } finally {
+      this.#open -= 1;
+    }
+    signal?.throwIfAborted();
+    throw new WaitTimeoutError(id, timeoutMs, task);
+  }
+
+  async #poll(poll: Poll): Promise<TaskView | 'expired'> {
+    // A malformed id could make the manager reject the request of all waits.
+    const isShared = this.#open > 1 && typeof poll.id === 'string' && isId(poll.id);
+    try {
+      const outcome = isShared ? await this.#pollShared(poll) : 'refused';
+      return outcome === 'refused' ? await this.#pollAlone(poll) : outcome;
+    } catch (error) {
+      const isLate = this.#clock.nowMs() >= poll.deadlineAt;
+      if (isLate && error instanceof QuorateError && TIMED_OUT.has(error.code)) return 'expired';
+      throw error;
+    }
+  }
+
+  async #pollShared({ id: taskId, query, deadlineAt, signal }: Poll): Promise<WaitOutcome> {
+    const outcome = await this.#set.wait({ taskId, ...query }, deadlineAt, signal);
+    if (outcome !== 'expired') return outcome;
+    // The error names the state of the task.
+    return this.#set.wait({ taskId, immediate: true }, this.#clock.nowMs() + LATE_MS, signal);
+  }
+
+  async #pollAlone({ id, query, deadlineAt, signal }: Poll): Promise<TaskView | 'expired'> {
+    const polls = this.#polls;
+    signal?.throwIfAborted();
+    if (!(await polls.acquire(deadlineAt, signal))) return 'expired';
+    try {
+      const leftMs = deadlineAt - this.#clock.nowMs();
+      const wait = Math.max(0, Math.min(Math.floor(leftMs), getPollMs(polls.waiting)));
+      const { attemptMs, timeoutMs } = this.#caller.limitsFor(wait);
+      return await this.#caller.request(
+        'getTask',
+        { params: { id }, query: { wait, ...query } },
+        {
+          attemptMs,
+          timeoutMs: Math.min(timeoutMs, Math.max(leftMs, 1) + LATE_MS),
+          ...(signal && { signal }),
+        },
+      );
+    } finally {
+      polls.release();
     }
   }
 }

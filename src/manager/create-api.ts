@@ -114,6 +114,8 @@ function connectToManagers(
   const call = createHttpTransport({
     clock,
     decodePayloads: () => {},
+    // Each waiting client has a poll, which must not queue behind those of the others.
+    maxPollConnections: config.limits.maxConnections,
     ...(keyring === null ? {} : { trust: keyring.trust }),
   });
   lifecycle.onStop(() => call.close());

@@ -19,6 +19,7 @@ export const API_ERRORS = {
   routeNotFound: { status: 404, title: 'There is no such route' },
   methodNotAllowed: { status: 405, title: 'The route does not allow this method' },
   taskNotFound: { status: 404, title: 'There is no such task' },
+  waitSetNotFound: { status: 404, title: 'There is no such wait set' },
   scheduleNotFound: { status: 404, title: 'There is no such schedule' },
   workflowNotFound: { status: 404, title: 'There is no such workflow or array' },
   serviceNotFound: { status: 404, title: 'There is no such service' },

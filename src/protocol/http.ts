@@ -19,6 +19,7 @@ import * as services from './schemas/services.js';
 import { type RouteName, routes } from './routes.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';
 import * as workflows from './schemas/workflows.js';
+import * as waits from './schemas/waits.js';
 import * as volumes from './schemas/volumes.js';
 import { PENDING_FILTERS } from '../model/task-condition.js';
 
@@ -149,6 +150,11 @@ const ROWS = {
       consistency: Consistency,
     }),
     response: tasks.TaskViewSchema,
+  },
+  pollWaits: {
+    query: Query({ wait: Duration('wait', 'How long to wait for a result') }),
+    body: waits.WaitsBodySchema,
+    response: waits.WaitsResponseSchema,
   },
   cancelTask: { body: Closed(CancelFields), response: tasks.TaskViewSchema },
   cancelTasks: {

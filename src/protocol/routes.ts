@@ -57,6 +57,10 @@ export function mayCall(rights: Rights | null, name: RouteName): boolean {
   return allows(rights.role, role) && (rights.queues === undefined || scoped !== 'deny');
 }
 
+/** Whether a call without a response may have changed the cluster. */
+export const isWrite = (name: RouteName): boolean =>
+  routes[name].method !== 'GET' && !('readOnly' in routes[name]);
+
 export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
   (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);
 

@@ -81,6 +81,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The task was never submitted, was deleted or purged, or is outside the queues of the token',
     'Check the id. `--task-retention` keeps tasks for longer',
   ],
+  waitSetNotFound: [
+    'api',
+    'The leader has changed, the set had no request for 30 s, or it belongs to another token',
+    'Create a new set, and add the waits again. The SDK does so by itself',
+  ],
   scheduleNotFound: [
     'api',
     'There is no schedule with this name',

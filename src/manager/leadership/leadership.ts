@@ -11,6 +11,7 @@ import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { BulkChanges } from './bulk-changes.js';
+import { WaitSets } from './wait-sets.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
 import type { DiskLevel } from '../shared/disk-space.js';
@@ -97,6 +98,7 @@ export class Leadership implements ControllerContext {
   readonly watches: Watches;
   readonly handoffCache: HandoffCache;
   readonly bulkChanges = new BulkChanges();
+  readonly waitSets = new WaitSets();
   readonly busy = new BusyNodes();
   readonly usage = new Map<NodeId, NodeUsage>();
   /** The `bindAddress` in the last registration of each node with this leader. */
@@ -174,8 +176,10 @@ export class Leadership implements ControllerContext {
     }
     switch (event.type) {
       case 'placeable':
-      case 'progressed':
       case 'started':
+        return;
+      case 'progressed':
+        this.waitSets.onTask(event.taskId, event.type);
         return;
       case 'assigned':
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
@@ -192,6 +196,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'finished':
         this.host.counts.finished(event);
+        this.waitSets.onTask(event.taskId, event.type);
         return;
       case 'attemptFailed':
         this.nodeFailures.add(event, this.host.state);
@@ -258,6 +263,7 @@ export class Leadership implements ControllerContext {
   tick(nowMs: MonotonicTime): void {
     this.watches.tick(nowMs);
     this.bulkChanges.evict(nowMs);
+    this.waitSets.evict(nowMs);
     this.#runner.tick(nowMs);
   }
 
@@ -390,5 +396,6 @@ export class Leadership implements ControllerContext {
     this.#runner.stopped = true;
     this.placement.scheduler.detach();
     this.watches.endAll(update);
+    this.waitSets.end();
   }
 }

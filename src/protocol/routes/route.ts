@@ -32,6 +32,8 @@ export interface Route {
    * managers come first, and then the others.
    */
   readonly admission?: 'submit' | 'immediate';
+  /** It writes nothing to the cluster, and is a POST only because it needs a body. */
+  readonly readOnly?: true;
   /** It responds with a stream, not with a JSON value. A follower never forwards it. */
   readonly stream?: true;
   /** A worker can also call it over its WebSocket (../worker-messages.ts). */

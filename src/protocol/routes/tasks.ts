@@ -2,6 +2,9 @@ import { READ, type Route, SUBMIT, LEADER_READ, OPERATE } from './route.js';
 
 /** The most ids in the filter of `cancelTasks` and `retryTasks`. */
 export const MAX_BULK_IDS = 10_000;
+/** The most waits that one request of `pollWaits` adds, and removes. */
+export const MAX_ADDED_WAITS = 1000;
+export const MAX_REMOVED_WAITS = 10_000;
 
 export const taskRoutes = {
   submitTask: {
@@ -28,6 +31,14 @@ export const taskRoutes = {
     ...READ,
     path: '/v1/tasks/:id',
     summary: 'One task; `wait` holds the response until it is finished',
+  },
+  pollWaits: {
+    ...LEADER_READ,
+    method: 'POST',
+    path: '/v1/waits',
+    readOnly: true,
+    summary:
+      'Wait for many tasks with one request. Adds waits to a set and removes others; with `wait`, it then holds the response until some are ready',
   },
   getLog: {
     ...READ,

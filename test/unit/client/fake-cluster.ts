@@ -314,6 +314,9 @@ export class FakeCluster {
           ? refuse('taskNotFound', params.id)
           : answer({ id: params.id, state: task.state });
       }
+      // As 0.5.0 does. Wait sets are tested against real managers.
+      case 'pollWaits':
+        return refuse('routeNotFound', 'there is no POST /v1/waits');
       case 'cancelTask': {
         const task = this.tasks.get(params.id);
         if (task === undefined) return refuse('taskNotFound', params.id);

@@ -25,7 +25,9 @@ type Machine =
   | 'createNodeToken'
   | 'relayExec';
 type Change = {
-  [Name in JsonRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;
+  [Name in JsonRoute]: (typeof routes)[Name] extends { method: 'GET' } | { readOnly: true }
+    ? never
+    : Name;
 }[JsonRoute];
 /** These need a worker with an instance, so unit/services/exec.test.ts checks their record. */
 type Exec = 'createExec' | 'continueExec';

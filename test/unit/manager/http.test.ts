@@ -52,6 +52,7 @@ t.test(
         submitWorkflow: { tasks: [{ ...TASK, id: 'a' }] },
         signalTask: { name: 'go' },
         wakeTask: { name: 'go' },
+        pollWaits: { add: [{ key: 0, taskId: 't1' }] },
         updateTask: { priority: 1 },
         triggerSchedule: {},
         apply: {},

@@ -14,6 +14,7 @@ export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   submitTasks: SUBMIT,
   listTasks: SEE,
   getTask: SEE,
+  pollWaits: SEE,
   cancelTask: SUBMIT,
   retryTask: SUBMIT,
   cancelTasks: SUBMIT,

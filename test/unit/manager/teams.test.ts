@@ -171,6 +171,7 @@ t.test("no route shows or changes another team's work", async (t) => {
     submitTasks: [{ id: 'new', run: handler(id) }],
     submitWorkflow: { id: 'new', tasks: [{ id: 'a', run: handler(id) }] },
     signalTask: { name: 'go' },
+    pollWaits: { add: [{ key: 0, taskId: id, immediate: true }] },
     wakeTask: { name: 'go' },
     updateTask: { priority: 1 },
     upsertSchedule: { id: 'new', every: '1h', task: { run: handler(id) } },
@@ -199,7 +200,8 @@ t.test("no route shows or changes another team's work", async (t) => {
       const { method, path, scoped } = routes[name];
       const call = async (id: string): Promise<string> => {
         const body = method === 'GET' || method === 'DELETE' ? null : (bodies(id)[name] ?? {});
-        const query = name === 'listAuditEvents' ? { limit: 1000 } : {};
+        const query =
+          name === 'listAuditEvents' ? { limit: 1000 } : name === 'pollWaits' ? { wait: 0 } : {};
         const result = await transport.call(
           apiAddress,
           name as JsonRoute,
@@ -209,6 +211,7 @@ t.test("no route shows or changes another team's work", async (t) => {
         // The admin has put that handler into a queue of this team.
         return JSON.stringify(result)
           .replaceAll('"foreign","queue":"billing-mixed"', '')
+          .replace(/"set":"\w+"/, '')
           .replaceAll(id, 'ID');
       };
       const unused = await call('unused');

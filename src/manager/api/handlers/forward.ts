@@ -1,6 +1,6 @@
 import { QuorateError, fromProblem } from '../../../protocol/errors.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
-import { type JsonRoute, routes } from '../../../protocol/routes.js';
+import { isWrite, type JsonRoute } from '../../../protocol/routes.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
@@ -57,7 +57,7 @@ export async function forward<Name extends JsonRoute>(
       throw fromProblem(result.problem);
     case 'unreachable':
       // A read, or a write that did not arrive, can be repeated.
-      if (!result.sent || routes[name].method === 'GET')
+      if (!result.sent || !isWrite(name))
         throw new QuorateError(
           'noLeader',
           `manager ${leader.name} leads, but did not respond (${result.reason}); nothing was changed, try again`,

@@ -1,7 +1,7 @@
 import { execHandlers } from './services/exec.js';
 import { serviceHandlers } from './services/services.js';
 import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
-import { type JsonRoute, routes } from '../../../protocol/routes.js';
+import { isWrite, type JsonRoute, routes } from '../../../protocol/routes.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { divergedError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
@@ -26,6 +26,7 @@ import { prometheusHandlers } from './prometheus.js';
 import { scheduleHandlers } from './schedules.js';
 import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
+import { waitHandlers } from './waits.js';
 import { workerHandlers } from './workers.js';
 import { workflowHandlers } from './workflows/workflows.js';
 import { volumeHandlers } from './volumes.js';
@@ -33,6 +34,7 @@ import { volumeHandlers } from './volumes.js';
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
     ...taskHandlers(options),
+    ...waitHandlers(options),
     ...bulkHandlers(options),
     ...workflowHandlers(options),
     ...logHandlers(options),
@@ -81,7 +83,7 @@ function handleOrForward<Name extends JsonRoute>(
     input: RequestInput<Name>,
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
-  const { where, method } = routes[name];
+  const { where } = routes[name];
   return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> => {
     const { replica } = options;
     const { divergence } = replica.verifier;
@@ -92,7 +94,7 @@ function handleOrForward<Name extends JsonRoute>(
         handle(input, context),
       );
     const stale = consistency === 'stale';
-    if (where === 'leader' && method !== 'GET' && awaitsFirstBatch(replica))
+    if (where === 'leader' && isWrite(name) && awaitsFirstBatch(replica))
       return replica.propose([], 0, 'internal').then(() => handle(input, context));
     return where !== 'leader' || stale || replica.isLeader || replica.isStopping
       ? handle(input, context)

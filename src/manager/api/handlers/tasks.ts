@@ -1,13 +1,10 @@
 import { taskId as toTaskId } from '../../../model/ids.js';
-import { FINISHED } from '../../../model/model.js';
-import type { PendingReason } from '../../../model/queue.js';
 import { getCorrectedMs, toOptionTime, toWallTime } from '../../../model/dates.js';
-import { taskWithDates } from '../../../cluster/queries/dates.js';
-import { type TaskSnapshot, taskView, findTask } from '../../../cluster/queries/views.js';
+import { taskView } from '../../../cluster/queries/views.js';
 import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain/explain.js';
-import { type Caller, redactFor } from '../access/roles.js';
+import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
@@ -15,9 +12,9 @@ import { createListSource, readTaskPage, type TaskPageOptions } from './list-tas
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
-import { findPendingReason } from '../../../scheduler/explain/pending-reason.js';
 import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
+import { endsWait, getPendingReason, toTaskView } from './task-view.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, timeMs } from './task-options.js';
@@ -25,7 +22,6 @@ import { canSee, inScope } from '../../../model/scope.js';
 import { visitDependents } from './workflows/cascades.js';
 import type { Command } from '../../../model/command.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
-import { findDenial } from '../../../model/permissions.js';
 import { listUnusedSignals } from '../../../cluster/queries/history.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
@@ -46,26 +42,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
   };
   const listSource = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const getPendingReason = (id: string): PendingReason => {
-    const { state, leadership } = replica;
-    const scheduler = leadership?.placement.scheduler ?? null;
-    // Falls back to `capacity`, because a listed task may have been assigned since it was read.
-    return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
-  };
-  const toView = (caller: Caller | null | undefined, snapshot: TaskSnapshot): TaskView => {
-    const { clockSegments } = replica.state;
-    const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
-    if (view.state === 'pending') view.pendingReason = getPendingReason(view.id);
-    if (view.preemption?.by && !inScope(caller?.queues, view.preemption.by.queue))
-      view.preemption = { ...view.preemption, by: null };
-    // The view does not say what the members run, so only the manager can apply the rule.
-    const workflow =
-      view.kind === 'workflow' && findTask(replica.state, toTaskId(view.id), replica.finished);
-    if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
-    return view;
-  };
   const getView = (caller: Caller | null | undefined, id: string): TaskView =>
-    toView(
+    toTaskView(
+      replica,
       caller,
       taskView(replica.readTexts(requireTask(replica, id, caller)), replica.readPayload),
     );
@@ -97,7 +76,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const pageOptions: TaskPageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
         ...(pendingReason && {
-          accepts: (task) => matchesPendingFilter(pendingReason, getPendingReason(task.id)),
+          accepts: (task) =>
+            matchesPendingFilter(pendingReason, getPendingReason(replica, task.id)),
         }),
         onlyUnfinished: query.state === 'unfinished',
         fingerprint: query.fingerprint,
@@ -112,7 +92,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       );
       const { revision } = replica.state;
       return {
-        tasks: tasks.map((task) => toView(caller, task)),
+        tasks: tasks.map((task) => toTaskView(replica, caller, task)),
         cursor: formatCursor(replica, next),
         lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
         revision,
@@ -124,12 +104,12 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = requireTask(replica, params.id, context.caller);
       const waitMs = requireDuration('wait', query.wait);
       const { progressAfter } = query;
-      const progressed =
-        progressAfter !== undefined &&
-        task.status.progress !== null &&
-        task.status.revision > progressAfter;
-      if (waitMs === 0 || progressed || FINISHED.has(task.status.state))
-        return toView(context.caller, taskView(replica.readTexts(task), replica.readPayload));
+      if (waitMs === 0 || endsWait(task, progressAfter))
+        return toTaskView(
+          replica,
+          context.caller,
+          taskView(replica.readTexts(task), replica.readPayload),
+        );
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
         throw new QuorateError(

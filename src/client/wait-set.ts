@@ -1,0 +1,182 @@
+/*
+ * The client's side of a wait set (docs/decisions/sdk.md#shared-waits). At most two requests are
+ * open: the *poll*, which returns results, and an *update*, which brings the waits that have begun
+ * or were given up since the poll left. Each wait is sent once, unless the leader loses the set.
+ */
+import { fromProblem, type Problem } from '../protocol/errors.js';
+import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../protocol/routes/tasks.js';
+import type { TaskView } from '../protocol/schemas/tasks.js';
+import type { WaitRequest, WaitResult } from '../protocol/schemas/waits.js';
+import type { Caller } from './caller.js';
+import { toErrorCode } from './errors.js';
+
+/** The length of a long poll. Proxies must allow 30 s of silence. */
+export const POLL_MS = 20_000;
+/** After this long, managers that lacked the route may have been upgraded. */
+const UNAVAILABLE_MS = 60_000;
+
+/** refused: the task must be polled by itself. expired: the deadline came first. */
+export type WaitOutcome = TaskView | 'refused' | 'expired';
+
+interface Wait {
+  readonly request: WaitRequest;
+  resolve(outcome: WaitOutcome): void;
+  reject(error: unknown): void;
+}
+
+type RequestKind = 'poll' | 'update';
+
+/** One set at the leader, and what has not been sent to it yet. */
+class RemoteSet {
+  /** Null until the first response. */
+  id: string | null = null;
+  readonly added: Set<Wait>;
+  readonly removed: number[] = [];
+  readonly open = new Set<RequestKind>();
+  readonly dropped = new AbortController();
+
+  constructor(waits: Iterable<Wait>) {
+    this.added = new Set(waits);
+  }
+
+  /** The body of the next request. */
+  takeChanges() {
+    const add: WaitRequest[] = [];
+    for (const wait of this.added) {
+      this.added.delete(wait);
+      if (add.push(wait.request) === MAX_ADDED_WAITS) break;
+    }
+    // The newest first: a poll that lacked the keys of the last results would get those again.
+    const remove = this.removed.splice(-MAX_REMOVED_WAITS);
+    return { ...(this.id !== null && { set: this.id }), add, remove };
+  }
+}
+
+export class WaitSet {
+  readonly #caller: Caller;
+  readonly #waits = new Map<number, Wait>();
+  #remote = new RemoteSet([]);
+  #nextKey = 0;
+  #isScheduled = false;
+  #availableAt = Number.NEGATIVE_INFINITY;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** Resolves with the task when the wait is ready. Rejects as `getTask` does, or on an abort. */
+  wait(
+    request: Omit<WaitRequest, 'key'>,
+    deadlineAt: number,
+    signal: AbortSignal | undefined,
+  ): Promise<WaitOutcome> {
+    const { clock } = this.#caller.context;
+    if (clock.nowMs() < this.#availableAt) return Promise.resolve('refused');
+    return new Promise((resolve, reject) => {
+      signal?.throwIfAborted();
+      const key = this.#nextKey++;
+      const ending =
+        <Value>(settle: (value: Value) => void) =>
+        (value: Value): void => {
+          timer?.cancel();
+          signal?.removeEventListener('abort', onAbort);
+          this.#waits.delete(key);
+          if (!this.#remote.added.delete(wait)) this.#remote.removed.push(key);
+          this.#schedule();
+          settle(value);
+        };
+      const wait: Wait = {
+        request: { key, ...request },
+        resolve: ending(resolve),
+        reject: ending(reject),
+      };
+      const onAbort = (): void => wait.reject(signal?.reason);
+      const timer = Number.isFinite(deadlineAt)
+        ? clock.after(Math.max(0, deadlineAt - clock.nowMs()), () => wait.resolve('expired'))
+        : null;
+      signal?.addEventListener('abort', onAbort);
+      this.#waits.set(key, wait);
+      this.#remote.added.add(wait);
+      this.#schedule();
+    });
+  }
+
+  /** Defers the next request, so that the changes of one pass of the event loop share it. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#caller.context.clock.soon(() => {
+      this.#isScheduled = false;
+      this.#sendChanges();
+    });
+  }
+
+  #sendChanges(): void {
+    const { id, open, added, removed } = this.#remote;
+    if (this.#waits.size === 0) {
+      // An open request would keep the process alive.
+      if (open.size > 0) this.#replaceRemote();
+      return;
+    }
+    if (!open.has('poll')) void this.#send('poll');
+    if (id !== null && !open.has('update') && added.size + removed.length > 0)
+      void this.#send('update');
+  }
+
+  /** Never rejects. */
+  async #send(kind: RequestKind): Promise<void> {
+    const remote = this.#remote;
+    const firstLaterKey = this.#nextKey;
+    const query = kind === 'poll' ? { wait: POLL_MS } : {};
+    remote.open.add(kind);
+    try {
+      const result = await this.#caller.execute(
+        'pollWaits',
+        { query, body: remote.takeChanges() },
+        {
+          attemptMs: this.#caller.limitsFor(query.wait).attemptMs,
+          timeoutMs: this.#caller.limitsFor(POLL_MS).timeoutMs,
+          signal: remote.dropped.signal,
+        },
+      );
+      if (remote !== this.#remote) return;
+      if (result.kind === 'rejected') this.#onRejected(result.problem);
+      else {
+        remote.id = result.response.set;
+        for (const each of result.response.results) this.#onResult(each);
+      }
+    } catch (error) {
+      if (remote !== this.#remote) return;
+      // A wait that began after this request has not had its time yet.
+      for (const [key, wait] of this.#waits) if (key < firstLaterKey) wait.reject(error);
+      this.#replaceRemote();
+    }
+    remote.open.delete(kind);
+    this.#schedule();
+  }
+
+  #onResult({ key, task, error }: WaitResult): void {
+    const wait = this.#waits.get(key);
+    // The request that removed it may have overtaken the one that added it.
+    if (wait === undefined) this.#remote.removed.push(key);
+    else if (error === undefined) wait.resolve(task as TaskView);
+    else if (error.code === 'overloaded') wait.resolve('refused');
+    else wait.reject(fromProblem({ ...error, code: toErrorCode(error) }));
+  }
+
+  #onRejected(problem: Problem): void {
+    if (problem.status === 401)
+      for (const wait of this.#waits.values()) wait.reject(fromProblem(problem));
+    else if (problem.code !== 'waitSetNotFound') {
+      // An older manager, a proxy that forbids the route, or one task that cannot be read.
+      this.#availableAt = this.#caller.context.clock.nowMs() + UNAVAILABLE_MS;
+      for (const wait of this.#waits.values()) wait.resolve('refused');
+    }
+    this.#replaceRemote();
+  }
+
+  #replaceRemote(): void {
+    this.#remote.dropped.abort();
+    this.#remote = new RemoteSet(this.#waits.values());
+  }
+}

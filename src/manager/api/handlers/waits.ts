@@ -1,0 +1,120 @@
+import { findTask, taskView } from '../../../cluster/queries/views.js';
+import { isId, taskId as toTaskId } from '../../../model/ids.js';
+import { canSee } from '../../../model/scope.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { WaitRequest, WaitResult } from '../../../protocol/schemas/waits.js';
+import { randomString } from '../../../shared/random.js';
+import { replacePoll, type WaitSet } from '../../leadership/wait-sets.js';
+import { measureView } from '../../shared/page-size.js';
+import { SLICE_MS } from '../../shared/work-queue.js';
+import { type CallContext, implement } from '../api.js';
+import { taskNotFound } from './errors.js';
+import type { HandlersOptions } from './options.js';
+import { requireLeadership } from './reads.js';
+import { requireDuration } from './task-options.js';
+import { endsWait, toTaskView } from './task-view.js';
+
+/** A page ends at either limit, or after one slice of the work queue. */
+const MAX_RESULTS = 1000;
+const MAX_PAGE_BYTES = 1 << 20;
+
+const NO_ROOM = {
+  code: 'overloaded',
+  detail: 'the leader holds too many waits: wait with GET /v1/tasks/:id',
+};
+const MALFORMED = { code: 'invalidRequest', detail: 'taskId: it is not the id of a task' };
+
+/** Serves the wait sets of leadership/wait-sets.ts. */
+export function waitHandlers({ replica, clock, random }: HandlersOptions) {
+  /** Returns null if the wait is not ready. */
+  function getResult(request: WaitRequest, { caller }: CallContext): WaitResult | null {
+    const { key, taskId, progressAfter, immediate } = request;
+    const id = toTaskId(taskId);
+    const task = replica.state.tasks.get(id) ?? findTask(replica.state, id, replica.finished);
+    if (task === null || !canSee(caller?.queues, task)) {
+      const { code, message } = taskNotFound(id);
+      return { key, error: { code, detail: message } };
+    }
+    if (immediate !== true && !endsWait(task, progressAfter)) return null;
+    const snapshot = taskView(replica.readTexts(task), replica.readPayload);
+    return { key, task: toTaskView(replica, caller, snapshot) };
+  }
+
+  function readPage({ due }: WaitSet, context: CallContext): WaitResult[] {
+    const endAt = clock.nowMs() + SLICE_MS;
+    const results: WaitResult[] = [];
+    let bytes = 0;
+    for (const wait of due) {
+      const result = getResult(wait.request, context);
+      if (result === null) due.delete(wait);
+      else {
+        results.push(result);
+        bytes += measureView(result);
+      }
+      if (results.length >= MAX_RESULTS || bytes >= MAX_PAGE_BYTES || clock.nowMs() >= endAt) break;
+    }
+    return results;
+  }
+
+  /** The first page with a result. It is empty after `waitMs`, an abort, or a newer poll. */
+  async function awaitPage(set: WaitSet, waitMs: number, context: CallContext) {
+    const poll = { wake: (): void => {} };
+    let isOver = waitMs === 0 || context.signal.aborted;
+    const end = (): void => {
+      isOver = true;
+      poll.wake();
+    };
+    const timer = clock.after(waitMs, end);
+    context.signal.addEventListener('abort', end);
+    replacePoll(set, poll);
+    try {
+      for (;;) {
+        // One log entry can wake thousands of polls, so take turns in the work queue.
+        await replica.work.yield('request');
+        if (set.poll !== poll) return [];
+        const results = readPage(set, context);
+        if (results.length > 0) return results;
+        if (set.due.size > 0) continue;
+        if (isOver) return [];
+        await new Promise<void>((resolve) => {
+          poll.wake = resolve;
+        });
+      }
+    } finally {
+      timer.cancel();
+      context.signal.removeEventListener('abort', end);
+      if (set.poll === poll) set.poll = null;
+      set.usedAt = clock.nowMs();
+    }
+  }
+
+  return implement({
+    pollWaits: async ({ query, body: { set: id, add = [], remove = [] } }, context) => {
+      const waitMs = requireDuration('wait', query.wait);
+      // A new wait sees every change that was committed before it, such as its task's submit.
+      if (add.length > 0) await replica.read();
+      const { waitSets } = requireLeadership(replica);
+      const owner = context.caller?.token ?? '';
+      const set =
+        id === undefined
+          ? waitSets.create(randomString(random, 24), owner, clock.nowMs())
+          : waitSets.find(id, owner);
+      if (set === null)
+        throw new QuorateError(
+          'waitSetNotFound',
+          `the leader has no wait set ${id} of this caller: create a new one, and add the waits again`,
+        );
+      set.usedAt = clock.nowMs();
+      for (const key of remove) waitSets.remove(set, key);
+      const results: WaitResult[] = [];
+      for (const request of add)
+        if (!isId(request.taskId)) results.push({ key: request.key, error: MALFORMED });
+        else if (!waitSets.add(set, request)) results.push({ key: request.key, error: NO_ROOM });
+      if (query.wait !== undefined) {
+        const hasNews = id === undefined || results.length > 0;
+        results.push(...(await awaitPage(set, hasNews ? 0 : waitMs, context)));
+      }
+      return { set: set.id, results };
+    },
+  });
+}

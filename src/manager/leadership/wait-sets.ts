@@ -1,0 +1,116 @@
+/*
+ * A client waits for thousands of tasks through one long poll. Its *wait set* lists them, so that a
+ * request names only the changes (docs/decisions/sdk.md#shared-waits).
+ *
+ *   added -> due        a poll must look at its task
+ *   due -> not due      a poll has found nothing to return
+ *   not due -> due      its task has finished, or has reported progress
+ *
+ * A wait that was returned stays due until the client removes it, so a lost response loses nothing.
+ * Sets are not replicated: they end with the leadership, and their clients create new ones.
+ */
+import type { MonotonicTime } from '../../model/time.js';
+import type { WaitRequest } from '../../protocol/schemas/waits.js';
+
+/** The limits of all clients together. */
+export const MAX_WAITS = 100_000;
+export const MAX_WAIT_SETS = 20_000;
+/** A set is dropped after this long without an open request. */
+export const MAX_IDLE_MS = 30_000;
+const SWEEP_MS = 1000;
+
+export interface Wait {
+  readonly request: WaitRequest;
+  readonly set: WaitSet;
+}
+
+export interface WaitSet {
+  readonly id: string;
+  /** The id of the token that created it, or empty. */
+  readonly owner: string;
+  readonly byKey: Map<number, Wait>;
+  /** In the order in which they became due. */
+  readonly due: Set<Wait>;
+  /** The newest poll while it is open. Any other must end. */
+  poll: { wake(): void } | null;
+  usedAt: MonotonicTime;
+}
+
+export class WaitSets {
+  /** The number of waits in all sets. */
+  size = 0;
+  readonly #sets = new Map<string, WaitSet>();
+  readonly #byTask = new Map<string, Set<Wait>>();
+  #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+
+  /** A set beyond the limit is not kept, and takes no waits. */
+  create(id: string, owner: string, nowMs: MonotonicTime): WaitSet {
+    const set: WaitSet = { id, owner, byKey: new Map(), due: new Set(), poll: null, usedAt: nowMs };
+    if (this.#sets.size < MAX_WAIT_SETS) this.#sets.set(id, set);
+    return set;
+  }
+
+  /** The set of another owner does not exist for a caller. */
+  find(id: string, owner: string): WaitSet | null {
+    const set = this.#sets.get(id);
+    return set?.owner === owner ? set : null;
+  }
+
+  /** Returns false if there is no room. A repeated key changes nothing. */
+  add(set: WaitSet, request: WaitRequest): boolean {
+    const { key, taskId } = request;
+    if (set.byKey.has(key)) return true;
+    if (this.size >= MAX_WAITS || !this.#sets.has(set.id)) return false;
+    const wait = { request, set };
+    set.byKey.set(key, wait);
+    this.#byTask.set(taskId, (this.#byTask.get(taskId) ?? new Set<Wait>()).add(wait));
+    this.size += 1;
+    markDue(wait);
+    return true;
+  }
+
+  remove(set: WaitSet, key: number): void {
+    const wait = set.byKey.get(key);
+    if (wait === undefined) return;
+    set.byKey.delete(key);
+    set.due.delete(wait);
+    const ofTask = this.#byTask.get(wait.request.taskId) as Set<Wait>;
+    ofTask.delete(wait);
+    if (ofTask.size === 0) this.#byTask.delete(wait.request.taskId);
+    this.size -= 1;
+  }
+
+  /** PERF: one comparison while nobody waits. */
+  onTask(taskId: string, change: 'finished' | 'progressed'): void {
+    if (this.size === 0) return;
+    for (const wait of this.#byTask.get(taskId) ?? [])
+      if (change === 'finished' || wait.request.progressAfter !== undefined) markDue(wait);
+  }
+
+  /** Drops the sets whose clients have gone. */
+  evict(nowMs: MonotonicTime): void {
+    if (nowMs < this.#sweepAt) return;
+    this.#sweepAt = nowMs + SWEEP_MS;
+    for (const set of this.#sets.values()) {
+      if (set.poll !== null || nowMs - set.usedAt < MAX_IDLE_MS) continue;
+      for (const key of set.byKey.keys()) this.remove(set, key);
+      this.#sets.delete(set.id);
+    }
+  }
+
+  /** Ends all polls, when the leadership ends. */
+  end(): void {
+    for (const set of this.#sets.values()) replacePoll(set, null);
+    this.#sets.clear();
+  }
+}
+
+export function replacePoll(set: WaitSet, poll: WaitSet['poll']): void {
+  set.poll?.wake();
+  set.poll = poll;
+}
+
+function markDue(wait: Wait): void {
+  wait.set.due.add(wait);
+  wait.set.poll?.wake();
+}

@@ -1,0 +1,52 @@
+import { type Static, Type } from 'typebox';
+import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../routes/tasks.js';
+import { Closed } from './common.js';
+import { TaskViewSchema } from './tasks.js';
+
+const Key = Type.Integer({
+  minimum: 0,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'Identifies a wait. The caller chooses it, and never uses it for another',
+});
+
+const WaitRequestSchema = Closed({
+  key: Key,
+  // Not `Id`, so that a malformed one fails only its own wait.
+  taskId: Type.String({ maxLength: 1024 }),
+  progressAfter: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      description: 'A revision of the task. Progress after it makes the wait ready, too',
+    }),
+  ),
+  immediate: Type.Optional(Type.Boolean({ description: 'It is ready in any state of the task' })),
+});
+/** A wait for one task. It is ready when the task is finished or missing. */
+export type WaitRequest = Static<typeof WaitRequestSchema>;
+
+export const WaitsBodySchema = Closed({
+  set: Type.Optional(
+    Type.String({
+      maxLength: 64,
+      description: 'From an earlier response. Without it, a new set is returned at once',
+    }),
+  ),
+  add: Type.Optional(Type.Array(WaitRequestSchema, { maxItems: MAX_ADDED_WAITS })),
+  remove: Type.Optional(Type.Array(Key, { maxItems: MAX_REMOVED_WAITS })),
+});
+
+const WaitResultSchema = Type.Object({
+  key: Key,
+  task: Type.Optional(TaskViewSchema),
+  error: Type.Optional(Type.Object({ code: Type.String(), detail: Type.String() })),
+});
+/** A wait that is ready, or was refused. It has either `task` or `error`. */
+export type WaitResult = Static<typeof WaitResultSchema>;
+
+export const WaitsResponseSchema = Type.Object({
+  set: Type.String(),
+  results: Type.Array(WaitResultSchema, {
+    description:
+      'The waits of `add` that were refused and, with `wait`, a page of those that are ready. A ready wait is returned until it is removed',
+  }),
+});

@@ -9,7 +9,7 @@
  *   bounded    at each heartbeat it asks for the leader's last index, and lowers the mark to that
  *   repaired   its commit index has reached the mark, or its log ends in a later term
  *
- * In the second case its log matches that of a later leader. That leader had no vote from this
+ * A log that ends in a later term matches that of a later leader. That leader had no vote from this
  * server while it lacked entries, and so has all that were committed.
  *
  * - A marked server neither campaigns nor grants votes or pre-votes. It acknowledges appends,

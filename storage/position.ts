@@ -12,8 +12,9 @@
  * either without the other. So it names two heads: the acknowledged one, and the pending one.
  *
  * - Term and vote change only with a slot, so no reboot loses them.
- * - The file is *exact* during the same boot of the machine, or after a clean close, whose slot has
- *   no reach. The database may then be at either head, or one batch further.
+ * - The file is *exact* during the same boot of the machine, unless its note is damaged, and after
+ *   a clean close, whose slot has no reach. The database may then be at either head, or one batch
+ *   further.
  * - Otherwise the database may be ahead by the reach and one batch. If it is lost too, the server
  *   must assume that it has acknowledged the whole reach.
  * - A database behind the acknowledged head has lost data (storage/repair.ts).

@@ -50,7 +50,8 @@ export const FIRST_VERSION: ClusterVersion = {
 
 /**
  * The commands, fields and rules of `apply` that came after version 1, each with its version. Until
- * then, managers of the release before apply the same log, and must reach the same state.
+ * then, managers of the release before apply the same log, and must reach the same state. Options,
+ * and the fields of the tables in `Versions`, have their versions there instead.
  */
 export const RULES = {
   /** A failed attempt stores the details of its error. */
@@ -63,11 +64,11 @@ export const RULES = {
   lastAttemptHold: { since: 2 },
   /** A service's port can have `bind`. */
   portBind: { since: 2 },
-  /** The command `preempt` exists. */
+  /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */
   preemption: { since: 2 },
   /** Purging a task that has not succeeded frees its unique key. */
   purgeFreesUniqueKey: { since: 2 },
-  /** A rate limit with a long period counts its starts, and does not space them evenly. */
+  /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
   quotas: { since: 2 },
   /** A quarantine separates jobs from each other, and not from instances of services. */
   servicesIgnoreQuarantine: { since: 2 },

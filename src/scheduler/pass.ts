@@ -13,8 +13,9 @@
  *   no node fits                 the whole class is parked (class-index.ts)
  *
  * The first task of a class that finds no node may reserve one (reservations.ts), unless it needs
- * only one slot. Later tasks of its queue then leave it one start under the queue's limits.
- * Otherwise they would reach the limit, which ends the reservation, and it would starve.
+ * just one slot and no CPU, memory or device. Later tasks of its queue then leave it one start
+ * under the queue's limits. Otherwise they would reach the limit, which ends the reservation, and
+ * it would starve.
  *
  * - A pass never changes the state. It yields pairs, which `assign` checks again.
  * - It stops early at `maxPairs`, at its budget, or when a reservation ends that earlier tasks may

@@ -4,7 +4,7 @@
  * too, and must not close a healthy node. So a node is judged only by comparison with its peers.
  *
  * A node has a decaying failure rate for each kind of work that has lately failed there, and a
- * *mixed* one that pools the kinds with few failures. Each rate has a verdict:
+ * *mixed* one that pools the kinds with few failures. A rate can reach three verdicts, in order:
  *
  *   outlier    It fails clearly more often than its peers. It is the last choice for that work.
  *   slowed     An outlier fails while a better node exists, and peers have lately started or
@@ -18,7 +18,8 @@
  * - A node is never closed. A pause is at most 5 s until a peer has succeeded, 45 s until the node
  *   is degraded, and 3 minutes after that (state/health.ts).
  * - Only jobs count, and only failures of those that another node could have run.
- * - Work that has not failed on the node is not slowed.
+ * - Work that has not failed on the node is not slowed. The mixed verdict covers only the kinds
+ *   that have failed there, and not succeeded since.
  * - Rates are replicated, so a failover changes no verdict.
  *
  * Source: Envoy's outlier detection by success rate. Reasons and measurements:

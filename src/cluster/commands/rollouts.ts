@@ -18,10 +18,13 @@
  * last that has served. There is none if either version is a single writer, and the new one may
  * have run: the old code might not understand the data.
  *
+ * - A new version that runs the same as the current, stable one is complete at once.
  * - A version with a `hold` starts no instance until its dependencies and `beforeRollout` allow it.
  *   The previous version is kept running meanwhile.
  * - An automatic rollback also takes back the replicas that the update has added.
  * - At its deadline, a rollout that lacks only such added replicas is complete instead of failing.
+ * - A rollback does not fail. After its deadline, one available replica is enough to end it, once
+ *   no other version runs.
  *
  * Reasons: docs/decisions/services.md#five-rules.
  */

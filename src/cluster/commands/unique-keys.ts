@@ -8,14 +8,15 @@
  *   reject     the new task is refused with `uniqueConflict`
  *   ignore     the new task is dropped, and the caller gets the rival
  *   replace    holder and waiter are cancelled. The new task starts when the holder has ended
- *   coalesce   the rival is cancelled, unless it runs or has begun its steps
+ *   coalesce   the rival is cancelled, unless it runs or has begun its steps. Then the new task
+ *              waits for it
  *
  * - A rival of another kind or handler is always a conflict.
  * - No input is overwritten. Every submit has its own id, so a late repeat brings back no old
  *   input.
  * - A successor inherits the backoff, or a stream of submits would flood a failing service.
  * - With `coalesce` it inherits the place in the queue too, or a key that changes faster than the
- *   backlog drains would never run. It does not in a group or an ordered queue.
+ *   backlog drains would never run. A workflow does not, nor a task in a group or an ordered queue.
  *
  * Rules: docs/guides/tasks.md#unique-keys.
  */

@@ -14,7 +14,7 @@
  *
  * - Kept room changes in the command that ends an instance, so no race or failover lets a job in.
  * - A vacant place stays only while a replica needs it. An update also keeps room for its surge and
- *   its rollback, and a replica that keeps failing gets a second place.
+ *   its rollback. While any replica keeps failing, the service may have one spare place.
  * - Of too many vacant places, those with the service's data stay first, and then the owned ones.
  *
  * Reasons: docs/decisions/services.md#places.

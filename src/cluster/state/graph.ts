@@ -5,13 +5,14 @@
  *
  * 1. When a task ends or is retried, the counters of its direct dependents change at once. `isHeld`
  *    reads those, so whether a task may start never depends on how far a cascade has come.
- * 2. A node that must act enters `pendingWork`. Each batch does a bounded part of that
+ * 2. A task that must act enters `pendingWork`. Each batch does a bounded part of that
  *    (commands/workflows.ts), which ends tasks, and so leads to step 1 again.
  *
  * The first row that fits says what its dependencies mean for a pending task:
  *
  *   broken    one has failed or was cancelled, but had to succeed   it ends, even if others run
- *   stale     the same, but before this task was retried            it ends after a grace period
+ *   stale     the same, but before this task was retried            it ends after a grace period,
+ *                                                                   unless that one is retried too
  *   open      one is unfinished                                     it waits
  *   skipped   one was skipped, or a needed failure has not come     it is skipped
  *

@@ -1,7 +1,8 @@
 /*
  * Packs of unfinished tasks. Suppose that 10,000 small tasks are submitted in a second. A record
  * for each would cost a key, a checksum and a call of LevelDB, which is more than the task itself.
- * So the tasks of 16 consecutive queuedSeqs share a record, their *pack*. A large task has its own.
+ * So the tasks of 16 consecutive queuedSeqs share a record, their *pack*. A workflow has its own,
+ * as has a task with long arguments or many dependencies.
  *
  *   clean     its record is current
  *   dirty     a task in it was added, changed or deleted (`markDirty`)

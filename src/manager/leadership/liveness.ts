@@ -3,14 +3,16 @@
  * w1 is dead, its tasks must move. But if the leader was stalled or cut off, that repeats work.
  *
  *   alive      each heartbeat renews its lease
- *   silent     after a third of a lease. The other managers are told, in case one takes over
+ *   silent     after a third of a lease. The other managers are told, in case one takes over,
+ *              unless so many are silent that it looks like an outage (below)
  *   declared   after a whole lease, `due` returns it. A heartbeat now saves it only if the
  *              commit of that declaration fails
  *
  * Three rules keep the leader from blaming nodes for its own trouble:
  * - Leases run in *lease time*, which stops while the leader is stalled.
  * - Under a new leader a node has a full lease, because it must find that leader first. One that
- *   was silent under the last leader has half a lease.
+ *   was silent under the last leader has half a lease. Either gets a full one again while it waits
+ *   for its turn to register (`deferLease`).
  * - If a lease expires while more than half of all nodes, and at least three, have sent nothing for
  *   half a lease, the cause is probably the network. None is declared for up to `outageGraceMs`,
  *   and those that return keep their tasks.

@@ -13,9 +13,11 @@
  * speed, which a queue's length would not.
  *
  * - A rejected job has not run, so its caller can repeat it. One without `reject` is never shed.
+ * - While the host `holdsSubmits`, submits get only their share, even if nothing else waits.
  * - A running job is never interrupted. Long work must `yield`.
  *
- * Source: CoDel (RFC 8289). Reasons: docs/decisions/failover.md#overload.
+ * Source: CoDel (RFC 8289), for judging a queue by its delay. Its control law is not used.
+ * Reasons: docs/decisions/failover.md#overload.
  */
 
 import Denque from 'denque';

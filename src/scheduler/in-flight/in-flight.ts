@@ -8,7 +8,8 @@
  *   known     It has only plain submits, starts and successes of jobs, assignments, ticks and
  *             purges. The room that it frees and the tasks that it adds count at once.
  *   unknown   It has anything else, such as a failure, a cancel, a delayed submit or a contested
- *             unique key, or a timer is due. Only `apply` can tell which task is next.
+ *             unique key, or a timer is due. A success is not plain if it ends a workflow, or
+ *             comes from an outlier node. Only `apply` can tell which task is next.
  *   unread    It follows an unknown batch. The first `add` after that one has left reads it.
  *
  * - The assignments of every batch count, so no task or room is planned twice.

@@ -6,7 +6,7 @@
  * 1. Instances go before jobs, so that no backlog starves a service.
  * 2. The higher priority, in whichever queue.
  * 3. The queue that uses the fewest slots for its weight. Equal ones take turns.
- * 4. The group of that queue whose turn it is (queues/groups.ts).
+ * 4. The group of that queue whose turn it is (cluster/state/queues/groups.ts).
  * 5. The older task.
  *
  * That is a heap of queues, each with a heap of groups, each with a heap of *streams*: the tasks of

@@ -7,13 +7,14 @@
  *   made    on the sampled node that timeouts will free first, else on the one that lacks least
  *   moved   when another node gains room and promises an earlier start
  *   ended   when a task of the holder's class and priority starts, anywhere; when the holder is
- *           cancelled, changed or held by a limit; when its node closes; or by a higher priority
+ *           cancelled, changed or held by a pause or limit; when its node closes; or when a task
+ *           that outranks the holder reserves a node that the holder could use
  *
  * Another task that fits may still start on the reserved node if:
  * - it outranks the holder, or is a replica whose room is kept there;
  * - it leaves the claim free; or
  * - its timeout and stop timeout end it before those of the running tasks make room for the holder.
- *   This is *backfill*. It trusts only timeouts, so it needs them on both sides.
+ *   This is *backfill*. It trusts only timeouts, so both this task and those must have one.
  *
  * A node has at most one reservation, and a task reserves no node that an earlier waiting task
  * could use. So a pool of equal nodes drains one node at a time. Nothing here is replicated: a new

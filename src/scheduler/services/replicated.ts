@@ -12,8 +12,8 @@
  * 5. If the desired version has no room, replace missing instances by the old one, the *fallback*.
  * 6. Start missing instances of the desired version. A failed one first waits for its backoff.
  *
- * - An update keeps `replicas - maxUnavailable` instances serving. A drain keeps all of them,
- *   unless an instance must stop before its replacement starts.
+ * - An update keeps `replicas - maxUnavailable` instances serving, but none of an exclusive
+ *   service. A drain keeps all of them, unless an instance must stop before its replacement starts.
  * - A healthy outdated instance stops only if its replacement serves, or will have room.
  * - No start exceeds `replicas + maxSurge`. Stopping instances count, but those that must leave
  *   their node do not, unless they stop first.

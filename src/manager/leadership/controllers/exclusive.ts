@@ -12,6 +12,9 @@
  * only after that. Each side measures one duration on its own monotonic clock. So every new leader
  * waits the whole time again: the time in the log is from before the commit, and can jump.
  *
+ * This assumes that the leader's clock runs at most 10 % faster than the worker's, and that a kill
+ * takes at most 2 s. `leaseWaitMs` adds both margins (model/lease.ts).
+ *
  * Source: Gray and Cheriton, "Leases" (SOSP 1989).
  * Reasons: docs/decisions/attempts.md#exclusive-leases.
  */

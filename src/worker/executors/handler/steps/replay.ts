@@ -15,6 +15,7 @@
  * is new again, with all its tries.
  *
  * - Calls match by name, not by position, so a deploy may move them. A renamed step is a new one.
+ *   Two steps with one name fail the task (`duplicateStep`).
  * - The handler gets an answer only when it is stored, in the order of the history (turns.ts). So a
  *   first run and a replay are the same code, and a race has the same winner in both.
  * - A body whose outcome was not stored runs again. A step that runs at most once notes `started`

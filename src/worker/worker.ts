@@ -273,7 +273,7 @@ export class Worker {
       },
     });
     this.#offered = new OfferedHandlers({
-      options,
+      options: this.#options,
       attempts: this.#attempts,
       clock: this.#clock,
       logger: this.#logger,

@@ -55,6 +55,9 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       );
   };
   const server = createServer((request, response) => {
+    // No route takes a body, and Node.js would read all of one to keep the connection open.
+    if ('transfer-encoding' in request.headers || Number(request.headers['content-length']) > 0)
+      response.setHeader('connection', 'close');
     if (request.method === 'GET' || request.method === 'HEAD')
       void handle(request.url?.split('?')[0], response).catch(() => response.destroy());
     else

@@ -96,7 +96,7 @@ export class DashboardProxy {
     if (!isLoggedIn && !(method === 'GET' && isPageFile(url))) return sendNotLoggedIn(reply);
     if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
     const authorization = isLoggedIn ? this.#authorization : null;
-    const body = await readBody(request);
+    const body = isLoggedIn ? await readBody(request) : Buffer.alloc(0);
     if (body === null)
       return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
     let reason = '';

@@ -4,6 +4,8 @@ import { connect, type Socket } from 'node:net';
 import t, { type Test } from '../../exact-tap.js';
 import type { Authorizer } from '../../../src/manager/api/access/authorizer.js';
 import { ANONYMOUS } from '../../../src/manager/api/access/roles.js';
+import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
+import { routes } from '../../../src/protocol/routes.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import { until } from './process-helpers.js';
@@ -14,15 +16,18 @@ async function closed(t: Test, maxConnections: number) {
   const known = new WeakSet<Socket>();
   const barrier: Pick<Authorizer, 'admit' | 'knows'> = {
     knows: (socket) => known.has(socket),
-    admit: (_need, authorization, socket) => {
+    admit: ({ role }, authorization, socket) => {
+      // As while a cluster without TLS waits for its founders.
+      if (role === 'anybody' || role === 'manager') return ANONYMOUS;
       if (authorization === undefined) throw new QuorateError('tokenMissing', 'a token is needed');
       known.add(socket as Socket);
       return ANONYMOUS;
     },
   };
+  const bodies = new BodyBudget(DEFAULT_LIMITS.maxBodyBytes);
   const { server, port } = await serve(
     {},
-    { authorizer: barrier as Authorizer, limits: { ...DEFAULT_LIMITS, maxConnections } },
+    { bodies, authorizer: barrier as Authorizer, limits: { ...DEFAULT_LIMITS, maxConnections } },
   );
   t.teardown(() => server.close(0));
   const tryConnect = async (): Promise<Socket> => {
@@ -30,7 +35,7 @@ async function closed(t: Test, maxConnections: number) {
     await once(socket, 'connect');
     return socket;
   };
-  return { server, knock: tryConnect };
+  return { server, bodies, knock: tryConnect };
 }
 
 const GET = 'GET /v1/tasks HTTP/1.1\r\nhost: localhost\r\n';
@@ -81,4 +86,40 @@ t.test('the body of an unauthorized request is not read', async (t) => {
     /connection: close/i,
     'after a small body the connection stays open',
   );
+});
+
+t.test('no request without a token waits for its body, or holds memory for it', async (t) => {
+  const { bodies, knock } = await closed(t, 1000);
+  let heldBytes = 0;
+  bodies.hold = (bytes) => {
+    heldBytes += bytes;
+    return null;
+  };
+  const statuses = {
+    'POST /nowhere': 404,
+    'DELETE /v1/nowhere': 404,
+    'POST /healthz': 405,
+    'PROPFIND /v1/tasks': 405,
+    'POST /v1/tasks/%zz/cancel': 400,
+    'POST /v1/managers': 401,
+    'GET /healthz': 200,
+    'HEAD /readyz': 200,
+    'GET /v1/leader': 200,
+  };
+  for (const [line, status] of Object.entries(statuses))
+    for (const framing of ['content-length: 2000000', 'transfer-encoding: chunked']) {
+      const socket = await knock();
+      let text = '';
+      socket.on('data', (chunk) => {
+        text += chunk;
+      });
+      socket.write(
+        `${line} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n${framing}\r\n\r\n`,
+      );
+      await until(() => socket.closed, `the end of ${line} with ${framing}`);
+      t.match(text, new RegExp(`^HTTP/1.1 ${status} .*connection: close`, 'is'), line);
+    }
+  t.equal(heldBytes, 0);
+  const open = Object.values(routes).filter(({ role }) => role === 'anybody');
+  t.same([...new Set(open.map(({ method }) => method))], ['GET'], 'no public route takes a body');
 });

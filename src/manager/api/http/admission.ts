@@ -2,7 +2,10 @@ import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'f
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
-import type { Caller } from '../access/roles.js';
+import { ANONYMOUS, type Caller } from '../access/roles.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import { MIN_HELD_BYTES } from './body-budget.js';
+import { mayExceed, refuseLargeBody } from './errors.js';
 import type { RequiredRole } from '../../../model/permissions.js';
 
 type Admitted = FastifyRequest & {
@@ -23,17 +26,31 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
   app.decorateRequest('caller', null);
   app.decorateRequest('authorize', null);
   if (authorizer === null) return;
-  app.addHook('onRequest', (request, _reply, done) => {
+  app.addHook('onRequest', (request, reply, done) => {
     const rule = getAccessRule(request);
     const { authorization } = request.headers;
     const { socket } = request.raw;
-    (request as Admitted).authorize = () => authorizer.admit(rule, authorization, socket);
+    if (rule.role === 'anybody') refuseLargeBody(reply);
+    (request as Admitted).authorize = () => {
+      const caller = authorizer.admit(rule, authorization, socket);
+      if (caller === ANONYMOUS && rule.role === 'manager') requireSmallBody(request);
+      return caller;
+    };
     admit(request as Admitted, done);
   });
   app.addHook('preHandler', (request, _reply, done) => {
     if (request.method === 'GET') done();
     else admit(request as Admitted, done);
   });
+}
+
+/** The founders of a cluster without TLS join before it has tokens. Their requests are small. */
+function requireSmallBody({ headers }: FastifyRequest): void {
+  if (mayExceed(headers, MIN_HELD_BYTES - 1))
+    throw new QuorateError(
+      'tokenMissing',
+      `without a token, a body needs a content-length below ${MIN_HELD_BYTES} bytes: send a token`,
+    );
 }
 
 /** PERF: a known caller costs no promise. */

@@ -41,6 +41,8 @@ export class BodyBudget {
 /** A request that exceeds the budget gets 429 before its body is read. */
 export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
   app.addHook('preParsing', (request, reply, payload, done) => {
+    // fastify reads no body of these, and some need no token.
+    if (request.method === 'GET' || request.method === 'HEAD') return done(null, payload);
     const length = request.headers['content-length'];
     const chunked = request.headers['transfer-encoding'] !== undefined;
     if (!chunked && (length === undefined || Number(length) < MIN_HELD_BYTES))

@@ -42,9 +42,14 @@ export function toProblem(error: unknown, maxBodyBytes: number): Problem | null 
 
 const MAX_UNREAD_BYTES = 1 << 20;
 
-const bodyIsLarge = (headers: IncomingHttpHeaders): boolean =>
-  headers['transfer-encoding'] !== undefined ||
-  Number(headers['content-length'] ?? 0) > MAX_UNREAD_BYTES;
+/** Whether the body is larger than `bytes`, or of unknown length. */
+export const mayExceed = (headers: IncomingHttpHeaders, bytes: number): boolean =>
+  headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > bytes;
+
+/** To keep a connection open, Node.js reads and discards a body that nobody wants, however large. */
+export function refuseLargeBody(reply: FastifyReply): void {
+  if (mayExceed(reply.request.headers, MAX_UNREAD_BYTES)) reply.header('connection', 'close');
+}
 
 export function sendProblem(reply: FastifyReply, response: Problem): void {
   if (reply.sent || reply.raw.headersSent) {
@@ -55,9 +60,7 @@ export function sendProblem(reply: FastifyReply, response: Problem): void {
     reply.header('retry-after', String(Math.max(1, Math.ceil(response.retryAfterMs / 1000))));
   // RFC 9110, section 15.5.2.
   if (response.status === 401) reply.header('www-authenticate', 'Bearer');
-  // A rejected caller must not send a large body.
-  if ((response.status === 401 || response.status === 403) && bodyIsLarge(reply.request.headers))
-    reply.header('connection', 'close');
+  if (response.status === 401 || response.status === 403) refuseLargeBody(reply);
   reply.code(response.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(response));
 }
 

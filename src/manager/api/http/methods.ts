@@ -3,7 +3,6 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
 import { DASHBOARD_FILES } from './dashboard.js';
-import type { Replies } from './replies.js';
 
 /** The paths outside of the table of routes. */
 const OTHER_PATHS = [
@@ -25,8 +24,11 @@ function methodsByPath(): Map<string, Set<string>> {
   return byPath;
 }
 
-/** Returns 405 with the allowed methods for a known path, and 404 for an unknown one. */
-export function registerFallbacks(app: FastifyInstance, replies: Replies): void {
+/**
+ * Returns 405 with the allowed methods for a known path, and 404 for an unknown one. Both come from
+ * `onRequest`: anybody may ask, and fastify reads the body before it calls a handler for not found.
+ */
+export function registerFallbacks(app: FastifyInstance): void {
   for (const url of METHODS_BY_PATH.keys()) {
     const methods = getAllowedMethods(url);
     const allow = methods.join(', ');
@@ -48,7 +50,8 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
       handler: reject,
     });
   }
-  app.setNotFoundHandler((request, reply) => {
+  app.addHook('onRequest', (request, reply, done) => {
+    if (!request.is404) return done();
     const { method, url } = request;
     // A known path arrives here with a method that fastify does not route, such as WebDAV's.
     const allow = getAllowedMethods(url).join(', ') || null;
@@ -60,7 +63,7 @@ export function registerFallbacks(app: FastifyInstance, replies: Replies): void 
             `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`,
           )
         : new QuorateError('methodNotAllowed', `${method} is not allowed here: use ${allow}`);
-    replies.fail(error, request, reply);
+    done(error);
   });
 }
 

@@ -1,4 +1,4 @@
-import fastify, { type FastifyInstance } from 'fastify';
+import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';
 import type { Clock } from '../../../shared/clock.js';
@@ -8,7 +8,8 @@ import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.
 import type { Admission } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { ApiHandlers } from '../api.js';
-import { admitRequests, reauthorize } from './admission.js';
+import { admitRequests, getCaller, reauthorize } from './admission.js';
+import { refuseLargeBody } from './errors.js';
 import { rejectPlainHttp, watchCertificates, type ServerTls, tlsOptions } from './tls.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
@@ -82,7 +83,13 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const { hostCheck } = options;
   let closing = false;
 
-  const { tls = null } = options;
+  const { tls = null, authorizer = null } = options;
+  const fail = (error: unknown, request: FastifyRequest, reply: FastifyReply): void => {
+    if (authorizer !== null && getCaller(request) == null) refuseLargeBody(reply);
+    // Most rejections bypass the work queue.
+    options.work.serveConsensus();
+    replies.fail(error, request, reply);
+  };
   const http = {
     headersTimeout: 10_000,
     connectionsCheckingInterval: 5000,
@@ -105,9 +112,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     exposeHeadRoutes: false,
     routerOptions: { maxParamLength: 1024, ignoreTrailingSlash: false },
     clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
-    frameworkErrors: (error, request, reply) => replies.fail(error, request, reply),
+    frameworkErrors: fail,
   });
-  const { authorizer = null } = options;
   connections.watch(
     app.server,
     limits.maxConnections,
@@ -118,7 +124,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
   const endSilent =
     tls === null ? () => {} : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock);
-  app.setErrorHandler((error, request, reply) => replies.fail(error, request, reply));
+  app.setErrorHandler(fail);
   app.addHook('onRequest', (request, reply, done) => {
     const { host, origin } = request.headers;
     if (options.isForProxies === true) delete request.raw.headers[FORWARDED_HEADER];
@@ -152,7 +158,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   });
   registerOperations(app, options, count);
   registerDashboard(app, count);
-  registerFallbacks(app, replies);
+  registerFallbacks(app);
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {
       if (!inFlight.has(context)) return;

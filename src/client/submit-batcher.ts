@@ -34,6 +34,8 @@ const BATCHING_THRESHOLD = 4;
 const RESULT_WAIT_MS = 500;
 /** Requests that wait hold back no others, so their tasks have a limit of their own. */
 const MAX_AWAITED_TASKS = 128;
+/** Each holds a connection. Further runs get their results through the client's wait set. */
+const MAX_AWAITING_REQUESTS = 2;
 
 /** A manager proposes a large request in parts, so these errors may hit only some of its tasks. */
 const TRANSIENT_CODES = new Set(['noLeader', 'shuttingDown', 'overloaded', 'outcomeUnknown']);
@@ -58,6 +60,7 @@ export class SubmitBatcher {
   #inFlight = 0;
   /** The same for requests that wait for results. */
   #awaited = 0;
+  #awaitingRequests = 0;
   /** The order keys of the tasks in those requests. */
   readonly #busyKeys = new Set<string>();
   #scheduled = false;
@@ -107,12 +110,15 @@ export class SubmitBatcher {
       for (const key of keys) this.#busyKeys.add(key);
       if (
         keys.length === 0 &&
+        this.#awaitingRequests < MAX_AWAITING_REQUESTS &&
         this.#awaited + batch.length <= MAX_AWAITED_TASKS &&
         batch.every(({ awaitsResult }) => awaitsResult)
       ) {
         this.#awaited += batch.length;
+        this.#awaitingRequests += 1;
         void this.#send(batch, this.#options.timeoutMs, RESULT_WAIT_MS).then(() => {
           this.#awaited -= batch.length;
+          this.#awaitingRequests -= 1;
         });
         continue;
       }

@@ -1,6 +1,6 @@
 /** Wait sets: the real client, through a balancer in round robin, against managers in virtual time. */
 import t from '../../exact-tap.js';
-import { Client } from '../../../src/client/client.js';
+import { QuorateClient } from '../../../src/client/index.js';
 import { ANONYMOUS, type Caller } from '../../../src/manager/api/access/roles.js';
 import { getInputParser } from '../../../src/manager/api/http/input.js';
 import {
@@ -31,7 +31,7 @@ async function open(count: number, caller: Caller | null = null) {
       return Promise.resolve({ kind: 'rejected', problem: problem('routeNotFound', name) });
     const up = sim.managers.filter((manager) => manager.up);
     const manager = up[proxy.turn++ % up.length];
-    const isWait = Number(name === 'pollWaits' || name === 'getTask');
+    const isWait = Number(name === 'pollWaits' || 'wait' in input.query);
     proxy.open += isWait;
     proxy.maxOpen = Math.max(proxy.maxOpen, proxy.open);
     proxy.sentIds += (input.body as { add?: unknown[] } | null)?.add?.length ?? 0;
@@ -56,7 +56,12 @@ async function open(count: number, caller: Caller | null = null) {
     }) as never;
   };
   const transport = { call, usesSystemCas: true, close: async () => {} };
-  const client = new Client({ managers: ['https://proxy'], transport, clock, random: sim.random });
+  const client = new QuorateClient({
+    managers: ['https://proxy'],
+    transport,
+    clock,
+    random: sim.random,
+  });
   return {
     sim,
     ids,
@@ -226,4 +231,19 @@ t.test('a set belongs to its token, and has one poll', async (t) => {
   await sim.elapse(100);
   void poll({ set });
   t.same(await sim.wait(older, 50), { set, results: [] });
+});
+
+t.test('runs that begin one after the other hold few requests', async (t) => {
+  const { sim, client, proxy, cancel } = await open(1);
+  const ids = Array.from({ length: 100 }, (_, index) => `run${index}`);
+  const runs: Promise<unknown>[] = [];
+  for (const id of ids) {
+    runs.push(client.run('work', null, { id }).catch(({ task }) => task.state));
+    await sim.elapse(10);
+  }
+  t.ok(proxy.maxOpen <= 5, `${proxy.maxOpen}`);
+  await sim.elapse(600);
+  t.ok(proxy.open <= 2, `${proxy.open}`);
+  await cancel(...ids);
+  t.same([...new Set(await sim.wait(Promise.all(runs)))], ['cancelled']);
 });

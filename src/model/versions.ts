@@ -54,6 +54,8 @@ export const FIRST_VERSION: ClusterVersion = {
  * and the fields of the tables in `Versions`, have their versions there instead.
  */
 export const RULES = {
+  /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
+  batchCountsPacks: { since: 3 },
   /** A failed attempt stores the details of its error. */
   errorDetails: { since: 2 },
   /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */

@@ -40,6 +40,7 @@ export function applyBatch(
     events: [],
     placeable: false,
     removed: [],
+    packBudget: null,
   };
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);

@@ -2,8 +2,10 @@ import { changeLinks } from '../state/change-task.js';
 import { nextDeadline } from '../state/deadlines.js';
 import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
+import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import { isMet, needsSuccess } from '../../model/workflow.js';
+import { doBoundedWork } from './bounded-work.js';
 import { beginUndo, finishTask, lastAttempt, mayUndo, requestStop, withReason } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
@@ -17,29 +19,32 @@ const MISSED: { readonly [Name in Deadline]: string } = {
 /** Fails or stops overdue tasks. Those beyond the limit are not assigned meanwhile. */
 export function failOverdueTasks(context: ApplyContext): void {
   const { state } = context;
-  for (let remaining = MAX_OVERDUE_PER_BATCH; remaining > 0; remaining--) {
-    const due = state.deadlines.first;
-    if (due === undefined || due.at > state.nowMs) return;
-    const task = state.tasks.get(due.id);
-    const missed = task === undefined ? null : nextDeadline(task);
-    invariant(
-      task !== undefined && missed !== null,
-      'a deadline belongs to an unfinished task',
-      due.id,
+  const isDue = () => (state.deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= state.nowMs;
+  doBoundedWork(context, MAX_OVERDUE_PER_BATCH, isDue, () => {
+    missDeadline(context, state.deadlines.first?.id as TaskId);
+    return 1;
+  });
+}
+
+function missDeadline(context: ApplyContext, id: TaskId): void {
+  const { state } = context;
+  const task = state.tasks.get(id);
+  const missed = task === undefined ? null : nextDeadline(task);
+  invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', id);
+  const reason = MISSED[missed.deadline];
+  if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
+    beginUndo(context, task, { cancelRequested: false, undoReason: reason });
+  else if (task.status.state === 'pending') {
+    // An allowed failure would let the task's dependents run even if this dependency fails.
+    const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
+      ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
     );
-    const reason = MISSED[missed.deadline];
-    if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
-      beginUndo(context, task, { cancelRequested: false, undoReason: reason });
-    else if (task.status.state === 'pending') {
-      // An allowed failure would let the task's dependents run even if this dependency fails.
-      const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
-        ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
-      );
-      if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
-      finishTask(context, task, 'failed', null, reason);
-    } else {
-      const attempts = withReason(task, lastAttempt(task).reason ?? reason);
-      requestStop(context, task, { deadlineMissed: true, attempts });
-    }
+    if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
+    finishTask(context, task, 'failed', null, reason);
+    // A plan may have given it the room that the task behind it can have now.
+    context.placeable = true;
+  } else {
+    const attempts = withReason(task, lastAttempt(task).reason ?? reason);
+    requestStop(context, task, { deadlineMissed: true, attempts });
   }
 }

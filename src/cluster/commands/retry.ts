@@ -171,6 +171,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
     retryMembers(context, id, isOutdated ? 'all' : 'failed', retry.dependents);
   if (node === undefined && member !== null) {
+    context.packBudget?.addFinished(member);
     const { outcome, isAllowed } = getEnding(member);
     const isUnsuccessful = outcome === 'skipped' ? reopened.length > 0 : outcome !== 'succeeded';
     if (isOutdated || (wantsFailed && isUnsuccessful)) {

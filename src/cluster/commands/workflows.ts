@@ -28,6 +28,7 @@ import {
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
+import { doBoundedWork } from './bounded-work.js';
 import { finishLike, resolveKey } from './member-keys.js';
 import { retryNext } from './retry.js';
 import {
@@ -47,11 +48,10 @@ export function advanceGraph(context: ApplyContext): void {
   const { graph, nowMs } = state;
   if (graph.dueAt > nowMs) return;
   state.recorder.beginCommand(BY_WORKFLOW);
-  for (let budget = MAX_WORK_PER_BATCH; budget > 0; ) {
-    const node = graph.pendingWork.first;
-    if (node === undefined || node.workAt > nowMs) break;
-    budget -= advanceNode(context, node, budget);
-  }
+  const isDue = () => (graph.pendingWork.first?.workAt ?? Number.POSITIVE_INFINITY) <= nowMs;
+  doBoundedWork(context, MAX_WORK_PER_BATCH, isDue, (budget) =>
+    advanceNode(context, graph.pendingWork.first as GraphNode, budget),
+  );
   if (settleLinkedTasks(state)) context.placeable = true;
 }
 

@@ -72,7 +72,7 @@ const orDefaults = (own: OwnOptions): OwnOptions =>
  * before changing its times.
  */
 export function changeTask(
-  { state, index }: ApplyContext,
+  { state, index, packBudget }: ApplyContext,
   task: TaskEntry,
   changes: Partial<TaskStatus>,
 ): void {
@@ -85,6 +85,7 @@ export function changeTask(
   status.revision = index;
   addTaskBytes(state, task, statusBytes(status) - bytesBefore);
   state.tasks.markDirty(task);
+  packBudget?.add(task);
   state.deadlines.update(task);
   if (status.state === before) return;
   countStateChange(state, task, before);

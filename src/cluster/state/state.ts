@@ -1,3 +1,4 @@
+import type { PackBudget } from './pack-budget.js';
 import { Services } from './services.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import { NodeHealth } from './health.js';
@@ -212,6 +213,8 @@ export interface ApplyContext {
   placeable: boolean;
   /** The tasks that this batch has finished. */
   readonly removed: TaskEntry[];
+  /** Counts the packs of the tasks that change during `doBoundedWork`. Otherwise null. */
+  packBudget: PackBudget | null;
   /** Only for `findCachedSlot` (finished.ts). */
   packs?: PackCache;
 }

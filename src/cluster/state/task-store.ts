@@ -130,6 +130,14 @@ export class TaskStore {
     return false;
   }
 
+  /** The size of the texts in a pack that may leave memory. It is the same on every replica. */
+  getDroppableBytes(pack: number): number {
+    let bytes = 0;
+    for (let each = this.#packs.get(pack) ?? null; each !== null; each = each.nextInPack)
+      bytes += droppableBytes(each);
+    return bytes;
+  }
+
   markDirty(task: Task): void {
     const pack = packOf(task);
     if (this.#dirty.has(pack)) return;

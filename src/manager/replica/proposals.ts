@@ -1,4 +1,5 @@
 import Denque from 'denque';
+import { MAX_BATCH_BYTES } from '../shared/pack-reads.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { CommandBatch, Command, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
@@ -37,8 +38,7 @@ export interface ProposalLimits {
  */
 export type ProposalClass = 'client' | 'worker' | 'internal';
 
-/** The limits of a batch, which is one value on disk and one part of a message. */
-const MAX_BATCH_BYTES = 1 << 20;
+/** A batch ends here, or at MAX_BATCH_BYTES. */
 const MAX_BATCH_COMMANDS = 4096;
 /**
  * The limit of an entry as it is encoded, whatever its callers have estimated. It is half of a frame

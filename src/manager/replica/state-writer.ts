@@ -29,6 +29,8 @@ const MAX_UNWRITTEN_RECORDS = 10_000;
 const MAX_LONE_WRITE_BYTES = 1 << 20;
 /** The limit for the dropped texts that a write has to read back. */
 const MAX_DIRTY_TEXT_BYTES = 8 << 20;
+/** The most of those that it reads at once, for the packs that have changed during its slices. */
+const MAX_LATE_TEXT_BYTES = 1 << 20;
 const PACKS_PER_SLICE = 4;
 
 /** Whether `apply` must wait for a write, which is then due, to keep the texts in memory bounded. */
@@ -72,6 +74,8 @@ export class StateWriter {
   #urgent = false;
   /** How many packs that were dirty when the write became due remain to encode. Null until then. */
   #packsToEncode: number | null = null;
+  /** `dirtyTextBytes` when `#packsToEncode` was counted. */
+  #countedTextBytes = 0;
   /** Set from `requestCheckpoint` until its changes are taken. */
   #needsCheckpoint = false;
   /** Checkpoints that wait for the disk. They are written in order, before any later change. */
@@ -118,8 +122,11 @@ export class StateWriter {
       this.#urgent ||
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
       this.#overBudget(state);
-    if (this.#packsToEncode === null) {
-      if (!due) return null;
+    if (this.#packsToEncode === null && !due) return null;
+    // This cannot put the write off for ever, because `hasTooManyTexts` then holds `apply`.
+    const lateBytes = state.tasks.dirtyTextBytes - this.#countedTextBytes;
+    if (this.#packsToEncode === null || lateBytes > MAX_LATE_TEXT_BYTES) {
+      this.#countedTextBytes = state.tasks.dirtyTextBytes;
       this.#packsToEncode = state.tasks.dirtyPacks;
       this.encodeSlice(state);
     }

@@ -1,3 +1,4 @@
+import { doBoundedWork } from '../bounded-work.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { SerializedValue } from '../../../model/payload.js';
@@ -132,11 +133,13 @@ export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, 
 /** Ends the sleeps, backoffs and waits for signals whose time is over, the earliest first. */
 export function endDueWaits(context: ApplyContext): void {
   const { histories, tasks, nowMs } = context.state;
-  for (let left = MAX_ENDS_PER_BATCH; left > 0 && histories.dueAt <= nowMs; left--) {
+  const isDue = () => histories.dueAt <= nowMs;
+  doBoundedWork(context, MAX_ENDS_PER_BATCH, isDue, () => {
     const wait = histories.next as OpenWait;
     const task = tasks.get(wait.taskId) as TaskEntry;
     endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : {});
-  }
+    return 1;
+  });
 }
 
 /** Ends the wait for the children in this workflow, if any. It has finished, or is null if deleted. */

@@ -1,16 +1,15 @@
 import type { ReportItem } from '../../../model/command.js';
 import { pickHints } from '../../../model/attempts.js';
-import { epoch, taskId as toTaskId } from '../../../model/ids.js';
+import { epoch, type TaskId, taskId as toTaskId } from '../../../model/ids.js';
 import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
 import type { PreparedItem } from './workflows/history.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
 import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
+import { MAX_BATCH_BYTES } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
 
-/** A report is split into commands of about this size. */
-const MAX_BATCH_BYTES = 1 << 20;
 const ITEM_OVERHEAD = 64;
 
 /** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
@@ -21,6 +20,7 @@ export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
   allowed: (result: AttemptResult) => AttemptResult,
+  weighRead: (id: TaskId) => number = () => 0,
 ): { items: ReportItem[]; bytes: number }[] {
   const batches: { items: ReportItem[]; bytes: number }[] = [];
   let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
@@ -66,6 +66,7 @@ export function splitReport(
           : { suspend: item.suspend, ...(item.place && { place: item.place }) };
       if (hints !== null) stored = { ...stored, ...hints };
       bytes +=
+        weighRead(id) +
         measureJson(result.output, 0) +
         measureJson(result.outputBase64, 0) +
         measureJson(result.error, 0) +

@@ -25,6 +25,7 @@ import { TIME_ADVICE } from '../../../model/options/types.js';
 import { listUnusedSignals } from '../../../cluster/queries/history.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
+import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
 import { matchesPendingFilter } from '../../../model/task-condition.js';
 
@@ -135,7 +136,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         reason: body.reason ?? '',
         ...(body.force === true && { force: true }),
       };
-      const outcome = await proposeOne(replica, command, caller, task && taskBytes(task));
+      const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
+      const outcome = await proposeOne(replica, command, caller, bytes);
       // A repeated cancel gets the same response.
       if (outcome.code !== 'taskFinished' || outcome.state !== 'cancelled')
         requireSuccess(outcome, { replica, command, caller });

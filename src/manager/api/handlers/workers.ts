@@ -38,6 +38,7 @@ import type { HandlersOptions } from './options.js';
 import { unexpected, requireSuccess } from './outcomes.js';
 import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { superseded } from './errors.js';
+import { weighPackReads } from '../../shared/pack-reads.js';
 import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
 import { prepareItems, usesHistory, type PreparedItem } from './workflows/history.js';
@@ -187,7 +188,12 @@ export function workerHandlers(options: HandlersOptions) {
       const { prepared, refused } = body.items.some(usesHistory)
         ? await prepareItems(submitDeps, node, body.items)
         : { prepared: body.items as PreparedItem[], refused: [] };
-      const batches = splitReport(prepared, maxTaskBytes, allowedResult);
+      const batches = splitReport(
+        prepared,
+        maxTaskBytes,
+        allowedResult,
+        weighPackReads(replica.state),
+      );
       const outcomes = await Promise.all(
         batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);

@@ -58,6 +58,10 @@ export const timerController = ({ stats }: ControllerContext): Controller => ({
     const dueAt = nextDueMs(state);
     if (dueAt === null || dueAt > now.cluster) return;
     stats.ticks += 1;
-    yield { commands: [{ type: 'tick' }] };
+    // What the last batch has left over does not wait for the replica's next tick.
+    const { deadlines, histories, nowMs } = state;
+    const requeue =
+      histories.dueAt <= nowMs || (deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= nowMs;
+    yield { commands: [{ type: 'tick' }], requeue };
   },
 });

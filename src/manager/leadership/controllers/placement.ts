@@ -1,4 +1,5 @@
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
+import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
@@ -106,8 +107,18 @@ export class PlacementController implements Controller {
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
     if (this.#holds > 0) return [];
     const pairs = this.scheduler.plan(...args);
+    // The assignments have the texts of their tasks. Pairs beyond the budget are planned again.
+    const weigh = weighPackReads(this.#context.host.state);
+    let count = 0;
+    let bytes = 0;
+    for (const { taskId } of pairs) {
+      if (bytes >= MAX_BATCH_BYTES) break;
+      bytes += weigh(taskId);
+      count += 1;
+    }
+    const isCut = pairs.splice(count).length > 0;
     this.#context.stats.planned += pairs.length;
-    if (this.scheduler.hasMore) {
+    if (isCut || this.scheduler.hasMore) {
       this.wake();
       this.#iterateSoon();
     }

@@ -2,6 +2,7 @@ import { CancelOrder } from '../../../../cluster/queries/cancel-order.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
 import type { Task } from '../../../../model/model.js';
+import { weighPackReads } from '../../../shared/pack-reads.js';
 import { COMMAND_BYTES } from '../outcomes.js';
 import type { Planner, Target } from './change.js';
 import type { Search, Selection } from './selection.js';
@@ -22,9 +23,10 @@ export const planCancel = (reason: string, force: boolean): Planner =>
           maxChangedBefore++;
       });
 
+    const weighRead = weighPackReads(replica.state);
     const toTarget = (task: TaskEntry): Target => ({
       id: task.id,
-      bytes: taskBytes(task) + reason.length,
+      bytes: taskBytes(task) + reason.length + weighRead(task.id),
       holdsPlacement: order.together.has(task),
       decide() {
         const { state } = task.status;

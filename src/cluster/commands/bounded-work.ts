@@ -1,0 +1,22 @@
+import { hasRule } from '../../model/versions.js';
+import { PackBudget } from '../state/pack-budget.js';
+import type { ApplyContext } from '../state/state.js';
+
+/**
+ * Does one kind of due work in a batch, and leaves the rest to later batches. It repeats `step`
+ * while `isDue`, until the steps have cost `maxUnits` or have spent a PackBudget. `step` gets the
+ * units that are left, and returns its cost. Each kind has its own limits, so none starves another.
+ */
+export function doBoundedWork(
+  context: ApplyContext,
+  maxUnits: number,
+  isDue: () => boolean,
+  step: (unitsLeft: number) => number,
+): void {
+  if (!isDue()) return;
+  const { state } = context;
+  context.packBudget = hasRule(state, 'batchCountsPacks') ? new PackBudget(state.tasks) : null;
+  for (let left = maxUnits; left > 0 && context.packBudget?.isSpent !== true && isDue(); )
+    left -= step(left);
+  context.packBudget = null;
+}

@@ -1,0 +1,52 @@
+/*
+ * Suppose that every 17th task of a large backlog fails at the same moment. Each is in another pack,
+ * which must be read from disk and written again, so they cost 16 times as much as neighbours do.
+ * A limit on tasks does not bound that work. A PackBudget counts the packs, by their size.
+ *
+ * It counts every text that may have been dropped, whether this replica holds it or not, so all
+ * replicas stop at the same task (docs/decisions/state.md#texts-on-disk).
+ */
+import type { Task } from '../../model/model.js';
+import { packOf } from './pack-number.js';
+import type { TaskStore } from './task-store.js';
+
+/** About 100 packs of tasks with 1 KiB. */
+export const PACK_BUDGET_BYTES = 2 << 20;
+/** What a read costs besides its texts. */
+const READ_BYTES = 4 << 10;
+/** The packs of finished tasks differ between replicas. This many in a row count as one. */
+const FINISHED_PER_PACK = 32;
+const FINISHED_PACK_BYTES = 16 << 10;
+
+export class PackBudget {
+  readonly #tasks: TaskStore;
+  readonly #packs = new Set<number>();
+  readonly #finishedPacks = new Set<number>();
+  #bytes = 0;
+
+  constructor(tasks: TaskStore) {
+    this.#tasks = tasks;
+  }
+
+  get isSpent(): boolean {
+    return this.#bytes >= PACK_BUDGET_BYTES;
+  }
+
+  /** Counts the pack of an unfinished task. Returns its cost in bytes, or 0 if it was counted before. */
+  add(task: Task): number {
+    const pack = packOf(task);
+    if (this.#packs.has(pack)) return 0;
+    this.#packs.add(pack);
+    const textBytes = this.#tasks.getDroppableBytes(pack);
+    const bytes = textBytes === 0 ? 0 : READ_BYTES + textBytes;
+    this.#bytes += bytes;
+    return bytes;
+  }
+
+  /** Counts the read of a finished task. */
+  addFinished({ status }: Task): void {
+    const pack = Math.floor(status.finishedSeq / FINISHED_PER_PACK);
+    if (!this.#finishedPacks.has(pack)) this.#bytes += FINISHED_PACK_BYTES;
+    this.#finishedPacks.add(pack);
+  }
+}

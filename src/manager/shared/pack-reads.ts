@@ -1,0 +1,22 @@
+/* The leader keeps its own commands within the budget that `apply` has for due work. */
+import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/pack-budget.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { hasTexts } from '../../cluster/state/texts.js';
+import type { TaskId } from '../../model/ids.js';
+
+/** The limit of a batch, which is one value on disk and one part of a message. */
+export const MAX_BATCH_BYTES = 1 << 20;
+
+/**
+ * Returns a function that gives the bytes to add to the size of a proposal that starts or ends a
+ * task, for the read of its pack. A whole PackBudget fills a batch. Each pack counts once.
+ */
+export function weighPackReads({ tasks, usage }: ClusterState): (id: TaskId) => number {
+  if (tasks.texts.heldBytes === usage.droppableBytes) return () => 0;
+  const budget = new PackBudget(tasks);
+  return (id) => {
+    const task = tasks.get(id);
+    if (task === undefined || hasTexts(task)) return 0;
+    return Math.ceil((budget.add(task) * MAX_BATCH_BYTES) / PACK_BUDGET_BYTES);
+  };
+}

@@ -124,6 +124,7 @@ export const SCOPED_ROUTES: readonly RouteName[] = [
   'submitTasks',
   'listTasks',
   'getTask',
+  'pollWaits',
   'getLog',
   'cancelTask',
   'retryTask',

@@ -35,7 +35,7 @@ const RESULT_WAIT_MS = 500;
 /** Requests that wait hold back no others, so their tasks have a limit of their own. */
 const MAX_AWAITED_TASKS = 128;
 /** Each holds a connection. Further runs get their results through the client's wait set. */
-const MAX_AWAITING_REQUESTS = 2;
+const MAX_AWAITING_REQUESTS = 8;
 
 /** A manager proposes a large request in parts, so these errors may hit only some of its tasks. */
 const TRANSIENT_CODES = new Set(['noLeader', 'shuttingDown', 'overloaded', 'outcomeUnknown']);
@@ -61,6 +61,8 @@ export class SubmitBatcher {
   /** The same for requests that wait for results. */
   #awaited = 0;
   #awaitingRequests = 0;
+  /** It grows while such requests end early, so a client of long tasks holds only one. */
+  #maxAwaitingRequests = 1;
   /** The order keys of the tasks in those requests. */
   readonly #busyKeys = new Set<string>();
   #scheduled = false;
@@ -110,16 +112,11 @@ export class SubmitBatcher {
       for (const key of keys) this.#busyKeys.add(key);
       if (
         keys.length === 0 &&
-        this.#awaitingRequests < MAX_AWAITING_REQUESTS &&
+        this.#awaitingRequests < this.#maxAwaitingRequests &&
         this.#awaited + batch.length <= MAX_AWAITED_TASKS &&
         batch.every(({ awaitsResult }) => awaitsResult)
       ) {
-        this.#awaited += batch.length;
-        this.#awaitingRequests += 1;
-        void this.#send(batch, this.#options.timeoutMs, RESULT_WAIT_MS).then(() => {
-          this.#awaited -= batch.length;
-          this.#awaitingRequests -= 1;
-        });
+        void this.#sendAndAwait(batch);
         continue;
       }
       this.#inFlight += batch.length;
@@ -129,6 +126,17 @@ export class SubmitBatcher {
         this.#schedule();
       });
     }
+  }
+
+  async #sendAndAwait(batch: readonly Submission[]): Promise<void> {
+    const endsAt = this.#clock.nowMs() + RESULT_WAIT_MS;
+    this.#awaited += batch.length;
+    this.#awaitingRequests += 1;
+    await this.#send(batch, this.#options.timeoutMs, RESULT_WAIT_MS);
+    this.#awaited -= batch.length;
+    this.#awaitingRequests -= 1;
+    const more = Math.min(MAX_AWAITING_REQUESTS, this.#maxAwaitingRequests + 1);
+    this.#maxAwaitingRequests = this.#clock.nowMs() < endsAt ? more : 1;
   }
 
   /** Takes the next tasks that need not wait for a request in flight. */

@@ -241,7 +241,7 @@ t.test('runs that begin one after the other hold few requests', async (t) => {
     runs.push(client.run('work', null, { id }).catch(({ task }) => task.state));
     await sim.elapse(10);
   }
-  t.ok(proxy.maxOpen <= 5, `${proxy.maxOpen}`);
+  t.ok(proxy.maxOpen <= 4, `${proxy.maxOpen}`);
   await sim.elapse(600);
   t.ok(proxy.open <= 2, `${proxy.open}`);
   await cancel(...ids);

@@ -22,6 +22,10 @@ export const MAX_CHILDREN = 10_000;
 /** The `details` of a child's error. They are in memory while the child is. */
 export const MAX_ERROR_DETAILS_CHARS = 4096;
 export const MAX_WAIT_MS = 36_500 * 86_400_000;
+/** A step keeps its slot for backoffs up to this sum, and for a limit or hold that ends this soon. */
+export const MAX_WAIT_IN_SLOT_MS = 60_000;
+/** The payload of the managers' note that a limit or hold lasts longer, for the backoff at `ref`. */
+export const HELD_NOTE = '{"type":"held"}';
 /** The end of a wait without a time limit. */
 export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
 
@@ -67,11 +71,16 @@ export interface HistoryEntry {
   readonly tries?: number;
   /** For a step, failure or backoff: how long the body ran in this try. Absent means 0. */
   readonly elapsedMs?: number;
+  /**
+   * For a backoff: the sum of its step's backoffs so far in milliseconds, without postponements. If it
+   * is set, the backoff of a running task ends only when its rate limits and holds allow a start.
+   */
+  readonly totalDelay?: number;
   /** For children: a hash of their handlers and inputs. For a step: set if a note completes its value. */
   readonly fingerprint?: string;
   /** For a backoff, sleep, wait or children: a cancel does not end it. */
   readonly nonCancellable?: boolean;
-  /** For `end` and `reopen`: the index of an earlier entry. */
+  /** For `end`, `reopen` and a HELD_NOTE: the index of an earlier entry. */
   readonly ref?: number;
   /** For an `end` that is thrown into the handler. */
   readonly code?: 'signalTimeout' | 'childFailed' | 'cancelled';

@@ -90,10 +90,14 @@ export interface OpenWait {
   readonly index: number;
   readonly kind: WaitKind;
   readonly name: string;
-  /** When it ends at the latest, or FOREVER. */
+  /** When it ends at the latest, or FOREVER. In a `line`: when its limits are checked again. */
   readonly until: ClusterTime;
   readonly workflowId: TaskId | null;
   readonly nonCancellable: boolean;
+  /** For a backoff whose next try counts towards rate limits (commands/history/retry-limits.ts). */
+  readonly isPaced?: true;
+  /** Set while it has been due `since` then, and waits for a limit. `isHeld`: it has got a HELD_NOTE. */
+  readonly line?: { readonly id: string; readonly since: ClusterTime; readonly isHeld: boolean };
 }
 
 /** A suspended task is pending, and is due at `until`. Its next entry sets that to the present. */

@@ -64,6 +64,8 @@ export const RULES = {
   largeQueueLeavesSpace: { since: 2 },
   /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */
   lastAttemptHold: { since: 2 },
+  /** The retry of a step in its slot waits for rate limits and holds (history/retry-limits.ts). */
+  pacedRetries: { since: 3 },
   /** A service's port can have `bind`. */
   portBind: { since: 2 },
   /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */

@@ -168,7 +168,10 @@ export interface HandlerContext {
    * handler that continues gets the answer that it got the first time, unless a loop has moved it on.
    */
   readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
-  /** Stores a JSON value or a Uint8Array with the task. Never resolves once a later attempt has begun. */
+  /**
+   * Stores a JSON value or a Uint8Array with the task. An Error becomes a plain object with its
+   * `name`, `message` and fields. Never resolves once a later attempt has begun.
+   */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
    * Reports the progress, with a short message. A number from 0 to 1 is the `fraction`. Any other

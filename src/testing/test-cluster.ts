@@ -145,7 +145,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       const closing = close(closeOptions);
       // The default timeout would never end on a clock that stands still.
       if (closeOptions?.timeout === undefined && worker.stats.running > 0)
-        void this.#settle().then(() => this.#runUntil(closing));
+        void this.#settle().then(() => this.#runUntil(closing, () => this.#runControllers()));
       return closing;
     };
     this.workers.push(worker);
@@ -253,13 +253,15 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   /** Fires timers only if `promise` does not settle without them. */
-  async #runUntil(promise: Promise<unknown>): Promise<void> {
+  async #runUntil(promise: Promise<unknown>, onMoved?: () => void): Promise<void> {
     let settled = false;
     void Promise.allSettled([promise]).then(() => {
       settled = true;
     });
-    for (await this.#clock.idle(); !settled; await this.#clock.idle())
+    for (await this.#clock.idle(); !settled; await this.#clock.idle()) {
       this.#clock.move(Math.max(0, Math.min(this.#clock.untilDueMs, TICK_MS)));
+      onMoved?.();
+    }
   }
 
   #supervise(getWorker: () => Worker): Middleware {
@@ -335,16 +337,21 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     this.#busy.delete(epoch);
   }
 
+  #runControllers(): void {
+    const { leadership } = this.#manager.replica;
+    for (const { heartbeat } of this.#connections)
+      if (heartbeat !== null)
+        leadership?.recordHeartbeat(nodeId(heartbeat.nodeId), session(heartbeat.session));
+    leadership?.tick(this.#clock.nowMs());
+    leadership?.iterate();
+  }
+
   /** Runs the controllers and waits for the handlers, until nothing changes at this time. */
   async #settle(): Promise<void> {
     const { replica } = this.#manager;
     const clock = this.#clock;
     for (;;) {
-      for (const { heartbeat } of this.#connections)
-        if (heartbeat !== null)
-          replica.leadership?.recordHeartbeat(nodeId(heartbeat.nodeId), session(heartbeat.session));
-      replica.leadership?.tick(clock.nowMs());
-      replica.leadership?.iterate();
+      this.#runControllers();
       await clock.idle();
       const busy = [...this.#busy];
       const { revision } = replica.state;

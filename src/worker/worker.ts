@@ -9,7 +9,6 @@ import { toLogger, type Logger } from '../shared/logger.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import { Attempts, type AttemptStats } from './task/attempts.js';
-import { BackoffSlots } from './task/backoff-slots.js';
 import type { Executors } from './task/launch.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
@@ -252,10 +251,6 @@ export class Worker {
       replacements: new ReplacementWait(this.#clock, () =>
         this.#session.getReplacementWait(ASK_LEADER_MS),
       ),
-      backoffSlots: new BackoffSlots(this.#clock, () => ({
-        ...this.#offered.capabilities,
-        slots: this.slots,
-      })),
       resultCache: new ResultCache(),
       resultSource: () => ({
         connection: this.#connection as ConnectionPort,

@@ -74,6 +74,14 @@ export const STEPS: readonly Mutant[] = [
     REFERENCE,
   ),
   mutant(
+    'retry-is-not-charged',
+    'the retry of a step in its slot does not count towards rate limits',
+    `${HISTORY}/retry-limits.ts`,
+    '    chargeRateLimits(state, task);',
+    '    void chargeRateLimits;',
+    unit('retries pass a rate limit oldest first'),
+  ),
+  mutant(
     'limiter-leaks',
     'the open steps of a suspended run never settle, and keep the limiter around them',
     `${WORKER}/unanswered.ts`,

@@ -271,6 +271,7 @@ export class Draw {
       {
         kind: 'backoff',
         delay: this.duration(),
+        totalDelay: 1000,
         ...(this.flag() && { postpone: this.one('queue', 'group') }),
       },
       { kind: 'wait', ...(this.flag() && { delay: this.duration() }) },

@@ -6,10 +6,13 @@ const hang = (signal: AbortSignal): Promise<never> =>
   new Promise((_, reject) => signal.addEventListener('abort', () => reject(signal.reason)));
 
 export const scenarios: Scenario[] = [
-  ...['1s', '1m'].map(
-    (delay): Scenario => ({
+  ...Object.entries({ '1s': 3, '1m': 62, '2m': 121 }).map(
+    ([delay, longestSeconds]): Scenario => ({
       name: `steps of 20 tasks share a limiter, and two get a 429 for ${delay}`,
-      max: { longestSeconds: delay === '1s' ? 3 : 61 },
+      max: { longestSeconds },
+      ...(delay === '1m' && {
+        worse: { before: { longestSeconds: 61 }, why: 'a backoff of a minute keeps its limiter' },
+      }),
       async run({ sdk, cluster, client, effect, startWorkers }) {
         const limit = pLimit(2);
         let requests = 0;
@@ -31,10 +34,10 @@ export const scenarios: Scenario[] = [
   ),
   {
     name: 'steps of 50 tasks meet an outage of two seconds, beside 50 mails of a second',
-    max: { longestSeconds: 7 },
+    max: { longestSeconds: 8 },
     worse: {
       before: { longestSeconds: 5 },
-      why: 'steps that retry in place keep half of the slots',
+      why: 'steps that retry in place keep their slots. With half of the slots, 0.5.0 had 7',
     },
     async run({ sdk, cluster, client, startWorkers }) {
       const endsAt = cluster.now() + 2000;
@@ -51,7 +54,7 @@ export const scenarios: Scenario[] = [
   },
   {
     name: 'steps inside a catch that alerts, through a short backoff, a sleep and a long backoff',
-    max: { longestSeconds: 122, falseAlerts: 1 },
+    max: { longestSeconds: 183, falseAlerts: 1 },
     worse: {
       before: { falseAlerts: 0 },
       why: 'the long backoff throws a SuspendedError, which releases locks',
@@ -69,6 +72,7 @@ export const scenarios: Scenario[] = [
             await call('1s');
             await sleep('pause', '1m');
             await call('1m');
+            await call('61s');
           } catch (error) {
             falseAlerts++;
             throw error;

@@ -1,3 +1,4 @@
+import type { Versions } from '../../src/model/versions.js';
 import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
@@ -235,6 +236,8 @@ export interface Plan {
   readonly preemption: boolean;
   /** Clients also submit handlers with steps, waits and children. */
   readonly steps: boolean;
+  /** The versions that the managers know. Default: those of this build. */
+  readonly build?: Versions;
   /** Returns more handlers for the worker in this process. */
   readonly handlers?: (process: Process) => Handlers;
 }

@@ -411,7 +411,7 @@ export class World {
       this.plan.profile.name === 'upgrades' &&
       new SimRandom(this.plan.seed, `build of ${endpoint}`).chance(0.7)
         ? NEXT_BUILD
-        : THIS_BUILD;
+        : (this.plan.build ?? THIS_BUILD);
     const box: SimManager = {
       endpoint,
       build,

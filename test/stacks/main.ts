@@ -201,6 +201,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     ];
     await expectOk(...commands.map((command) => `-C $OUTSIDE/yarn ${command}`));
   },
+  mongoose: () => expectOk('node mongoose.mjs'),
   opentelemetry() {
     // After Quorate, as in an application that adds tracing later: npm must find one common API.
     const packages = ['sdk-trace-node', 'instrumentation-http'].map(

@@ -43,7 +43,7 @@ import { findChildren, listOpenChildren } from '../queries/history.js';
 import { findTask } from '../queries/views.js';
 import { changeHeader } from '../state/history/records.js';
 import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.js';
-import { endChildren, endWait, isCancelled } from './history/waits.js';
+import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
 import { removeHalt } from '../state/queues/halts.js';
 import { findOldPlace } from '../state/queues/groups.js';
 import { findOwnHalt } from './halts.js';
@@ -469,7 +469,7 @@ function checkRetry(
 function endBackoff(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
   for (const wait of state.histories.listWaits(task.id))
-    if (wait.kind === 'backoff') endWait(context, task, wait, {});
+    if (wait.kind === 'backoff') endStepBackoff(context, task, wait);
   if (task.status.state !== 'pending' || task.status.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
   changeTask(context, task, { backoffUntil: 0 });

@@ -291,8 +291,8 @@ export const attemptLogBytes = ({ nodeId, tail }: AttemptLog): number =>
   nodeId.length +
   valueBytes(tail && [tail.output, tail.outputSegments, tail.outputBase64]);
 
-export const waitBytes = ({ taskId, name }: OpenWait): number =>
-  WAIT_BYTES + taskId.length + textBytes(name);
+export const waitBytes = ({ taskId, name, line }: OpenWait): number =>
+  WAIT_BYTES + taskId.length + textBytes(name) + (line ? WAIT_BYTES + line.id.length : 0);
 
 /** What a task counts towards the limit of payloads: its input and its history. */
 export const diskBytes = (task: Task): number =>

@@ -70,6 +70,7 @@ const MAX_INLINE_ENTRIES = 32;
 function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { backoff } = task.options;
   const stepKey = getStepKey(reader.state, task);
+  if (hasRule(reader.state, 'pacedRetries')) Object.assign(assignment, { pacesRetries: true });
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
   const { history: header, state } = task.status;

@@ -31,6 +31,10 @@ const AssignedPort = Type.Object({
 const OptionalFields = {
   resources: ResourcesSchema,
   maxStepAttempts: Type.Integer(),
+  pacesRetries: Type.Boolean({
+    description:
+      'For a handler: a backoff with `totalDelay` ends only when rate limits and holds allow its try, and the timeout may rest until then',
+  }),
   rateLimits: Type.Array(
     Type.Object({
       key: Type.String(),

@@ -143,6 +143,7 @@ const ENTRY_FIELDS = {
   error: Type.Optional(Type.String({ maxLength: MAX_ENTRY_ERROR_CHARS })),
   tries: Type.Optional(HistoryIndex),
   elapsedMs: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
+  totalDelay: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
   fingerprint: Type.Optional(Type.String({ maxLength: 128 })),
   nonCancellable: Type.Optional(Type.Boolean()),
 };
@@ -287,6 +288,8 @@ export interface Assignment extends RunOptions {
   readonly resources?: Resources;
   /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
   readonly maxStepAttempts?: number;
+  /** Managers apply rate limits and holds to a step's retry in its slot, and let the timeout rest. */
+  readonly pacesRetries?: boolean;
   /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
   readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */

@@ -15,6 +15,23 @@ export function describeSteps({ status }: Task): string[] {
   return [`Finished steps: ${steps}, most recently ${JSON.stringify(lastStep)}.`];
 }
 
+/** A sentence for each step of a running task that waits for its next try. */
+export function describeRetries(
+  { histories }: ClusterState,
+  { id, status }: Task,
+  { time }: { time(at: ClusterTime): string },
+): string[] {
+  if (status.state !== 'running') return [];
+  return histories
+    .listWaits(id)
+    .filter(({ kind }) => kind === 'backoff')
+    .slice(0, MAX_LISTED)
+    .map(
+      ({ name, until, line }) =>
+        `The next try of step ${JSON.stringify(name)} waits ${line ? 'for a rate limit or hold of its queue or group' : `until ${time(until)}`}.`,
+    );
+}
+
 /** A sentence about the cancel of a task whose handler runs on. */
 export const describeUndo = ({ id, status }: Task): string[] =>
   status.undoReason === null || status.closing !== null

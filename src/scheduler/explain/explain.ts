@@ -34,7 +34,12 @@ import { explainChain } from './explain-chain.js';
 import { isJob } from '../../model/kind.js';
 import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
 import { describeUnusedSignals } from '../../model/history.js';
-import { describeSteps, describeUndo, explainSuspension } from './explain-steps.js';
+import {
+  describeRetries,
+  describeSteps,
+  describeUndo,
+  explainSuspension,
+} from './explain-steps.js';
 import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
 
 const MAX_LISTED_NODES = 100;
@@ -58,6 +63,7 @@ export function explain(
     facts: [
       ...describeUndo(task),
       ...describeSteps(task),
+      ...describeRetries(state, task, context),
       ...describeUnusedSignals(context.listUnusedSignals(task)),
       ...describePreemption(task, context),
     ],

@@ -97,10 +97,12 @@ export interface HistoryPort {
   readChildren(name: string, cursor: string | null): Promise<ResultsPage>;
   /** Reads a page of the children that the entry at `index` has started, and that have not succeeded. */
   readFailedChildren(index: number, cursor: string | null): Promise<ResultsPage>;
-  /** Asks whether the attempt may wait in its slot for a step's backoff of `delayMs`, from now. */
-  keepSlot(delayMs: number): Promise<boolean>;
-  /** Resolves when the worker begins to close, or the attempt has ended. Call it at most once. */
-  waitForClose(): Promise<void>;
+  /** Resolves when the worker's own check of the rate limits allows the retry of a step. */
+  admitRetry(): Promise<void>;
+  /** Stops the attempt's timeout. It begins anew when the history is longer than `length`. */
+  pauseTimeout(length: number): Promise<void>;
+  /** Gives the attempt its whole timeout from now. */
+  restartTimeout(): Promise<void>;
   /** Makes the timeout or shutdown of this attempt a suspension, even if its thread must be ended. */
   suspendAfterStop(): Promise<void>;
   /** Calls the one listener with the announced length of the history, now and whenever it grows. */

@@ -43,7 +43,7 @@ export interface AttemptStats {
   superseded: number;
 }
 
-export interface AttemptsOptions extends LaunchOptions {
+export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout'> {
   readonly events: WorkerEmitter;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -78,7 +78,7 @@ export class Attempts {
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
   readonly resultCache: ResultCache;
-  readonly #options: AttemptsOptions;
+  readonly #options: AttemptsOptions & LaunchOptions;
   readonly #outbox: Outbox;
   readonly #logs: TaskLogs;
   readonly #clock: Clock;
@@ -105,7 +105,11 @@ export class Attempts {
 
   constructor(options: AttemptsOptions) {
     this.resultCache = options.resultCache;
-    this.#options = options;
+    this.#options = {
+      ...options,
+      rateGuard: this.#rateGuard,
+      resetTimeout: (epoch, isRunning) => this.#resetTimeout(epoch, isRunning),
+    };
     this.#outbox = options.outbox;
     this.#logs = options.logs;
     this.#events = options.events;
@@ -265,7 +269,6 @@ export class Attempts {
     isLastNode = false,
   ): Promise<void> {
     this.#closed = true;
-    this.#options.backoffSlots.close();
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
@@ -507,15 +510,25 @@ export class Attempts {
     this.#outbox.running(taskId, epoch, null);
     attempt.run = launch(attempt, ranMs, this.#options);
     // PERF: most tasks have no timeout, and need no timer.
-    if (timeout > 0)
-      attempt.timeout = this.#clock.after(timeout - ranMs, () =>
-        // A task is not to blame for the time that it has waited for a full cluster.
-        this.stop(epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
-      );
+    if (timeout > 0) this.#startTimeout(attempt, timeout - ranMs);
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
       (error) => this.#onFinished(attempt, executorFailure(attempt, error)),
     );
+  }
+
+  #startTimeout(attempt: Attempt, ms: number): void {
+    attempt.timeout = this.#clock.after(ms, () =>
+      // A task is not to blame for the time that it has waited for a full cluster.
+      this.stop(attempt.assignment.epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
+    );
+  }
+
+  #resetTimeout(epoch: number, isRunning: boolean): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (!attempt?.timeout || attempt.reason !== null) return;
+    attempt.timeout.cancel();
+    if (isRunning) this.#startTimeout(attempt, attempt.assignment.timeout);
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {

@@ -2,13 +2,19 @@ import type { HistoryPage, HistoryWrite } from '../../model/history.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
-import type { BackoffSlots } from './backoff-slots.js';
+import { sleep } from '../../shared/clock.js';
+import type { RateGuard } from './rate-guard.js';
 import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
 import { fetchHistory, fetchResults, type ResultSource } from './results.js';
 
-interface Options {
-  readonly backoffSlots: BackoffSlots;
+/** How often a retry asks the rate guard again. */
+const GUARD_POLL_MS = 50;
+
+export interface HistoryOptions {
+  readonly rateGuard: RateGuard;
+  /** Cancels the timeout of an attempt, and with `isRunning` begins it anew. */
+  readonly resetTimeout: (epoch: number, isRunning: boolean) => void;
   readonly outbox: Outbox;
   readonly resultCache: ResultCache;
   readonly resultSource: () => ResultSource;
@@ -19,15 +25,17 @@ export class RemoteHistory implements HistoryPort {
   /** Whether a write has found the state of the cluster full. */
   hasWaitedForRoom = false;
   readonly #assignment: Assignment;
-  readonly #options: Options;
+  readonly #options: HistoryOptions;
   readonly #closing = new AbortController();
-  readonly #getStartedAt: () => number;
+  /** While the timeout rests: the length of the history that the run has seen. */
+  #pausedAtLength: number | null = null;
+  /** The retries of parallel steps pass the rate guard one by one. */
+  #lastRetry = Promise.resolve();
   #suspendsAfterStop = false;
   #length = 0;
   #listener: ((length: number) => void) | null = null;
 
-  constructor(assignment: Assignment, getStartedAt: () => number, options: Options) {
-    this.#getStartedAt = getStartedAt;
+  constructor(assignment: Assignment, options: HistoryOptions) {
     this.#assignment = assignment;
     this.#options = options;
   }
@@ -66,14 +74,30 @@ export class RemoteHistory implements HistoryPort {
     });
   }
 
-  async keepSlot(delayMs: number): Promise<boolean> {
-    if (this.#closing.signal.aborted) return false;
-    return this.#options.backoffSlots.keep(this.#assignment, this.#getStartedAt(), delayMs);
+  admitRetry(): Promise<void> {
+    this.#lastRetry = this.#lastRetry.then(() => this.#passGuard());
+    return this.#lastRetry;
   }
 
-  async waitForClose(): Promise<void> {
-    if (!this.#closing.signal.aborted)
-      await this.#options.backoffSlots.waitForClose(this.#assignment);
+  async #passGuard(): Promise<void> {
+    const { rateGuard, resultSource } = this.#options;
+    const { clock } = resultSource();
+    const { rateLimits = [] } = this.#assignment;
+    while (!this.#closing.signal.aborted && !rateGuard.admit(rateLimits, clock.nowMs()))
+      await sleep(clock, GUARD_POLL_MS);
+  }
+
+  async pauseTimeout(length: number): Promise<void> {
+    this.#resetTimeout(this.#length > length ? null : length);
+  }
+
+  async restartTimeout(): Promise<void> {
+    this.#resetTimeout(null);
+  }
+
+  #resetTimeout(pausedAtLength: number | null): void {
+    this.#pausedAtLength = pausedAtLength;
+    this.#options.resetTimeout(this.#assignment.epoch, pausedAtLength === null);
   }
 
   async suspendAfterStop(): Promise<void> {
@@ -100,13 +124,14 @@ export class RemoteHistory implements HistoryPort {
 
   onGrown(length: number): void {
     this.#length = Math.max(this.#length, length);
+    // A thread that is blocked would never end the pause itself.
+    if (this.#pausedAtLength !== null && length > this.#pausedAtLength) this.#resetTimeout(null);
     this.#listener?.(this.#length);
   }
 
   /** Ends the reads. */
   close(): void {
     this.#closing.abort(CLOSED);
-    this.#options.backoffSlots.onAttemptEnd(this.#assignment);
   }
 }
 

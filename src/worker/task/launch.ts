@@ -10,16 +10,13 @@ import {
   safeString,
 } from '../executors/executor.js';
 import type { InstanceStatus } from '../../model/service.js';
-import type { BackoffSlots } from './backoff-slots.js';
-import { RemoteHistory } from './history.js';
+import { type HistoryOptions, RemoteHistory } from './history.js';
 import type { TaskLogs } from './logs.js';
 import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import { startPreflight } from '../services/preflight.js';
-import type { ResultCache } from './result-cache.js';
-import type { Outbox } from './reports.js';
-import { fetchResults, type ResultSource } from './results.js';
+import { fetchResults } from './results.js';
 import type { Volumes } from '../volumes/volumes.js';
 
 import type { Attempt } from './attempt.js';
@@ -34,15 +31,11 @@ export interface Executors {
   readonly handler?: Executor;
 }
 
-export interface LaunchOptions {
+export interface LaunchOptions extends HistoryOptions {
   readonly executors: Executors;
-  readonly backoffSlots: BackoffSlots;
-  readonly outbox: Outbox;
   readonly logs: TaskLogs;
   /** Returns null if this worker has no secrets. */
   readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
-  readonly resultCache: ResultCache;
-  readonly resultSource: () => ResultSource;
   readonly instanceHost: InstanceHost;
   readonly volumes: Pick<Volumes, 'wrap'>;
 }
@@ -72,7 +65,7 @@ export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions):
 }
 
 export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHistory {
-  attempt.history ??= new RemoteHistory(attempt.assignment, () => attempt.startedAt, options);
+  attempt.history ??= new RemoteHistory(attempt.assignment, options);
   return attempt.history;
 }
 

@@ -8,7 +8,8 @@ const PERIOD_MS = 5000;
 
 /**
  * The cluster enforces rate limits when it assigns. But assignments pile up while a worker is
- * blocked or cut off, and would then start together. So the worker checks its own starts again.
+ * blocked or cut off, and would then start together. So the worker checks its own starts again,
+ * and the retries of its steps.
  */
 export class RateGuard {
   #buckets = new Map<string, RateBucket>();

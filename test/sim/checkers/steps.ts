@@ -75,10 +75,10 @@ export class StepChecker {
   #checkSteps({ id, status: { history } }: Task, reader: Reader): void {
     if (history === null) return;
     for (let index = this.#lengths.get(history.id) ?? 0; index < history.length; index++) {
-      const { kind, name } = readEntry(reader, history, index).entry;
+      const { kind, name, ref } = readEntry(reader, history, index).entry;
       const key = `${id} ${name}`;
-      // Managers copy the input of `continueAsNew` there.
-      if (index === 0 && kind === 'note' && name === '') continue;
+      // Managers copy the input of `continueAsNew` to index 0, and note that a backoff is held.
+      if ((index === 0 || ref !== undefined) && kind === 'note' && name === '') continue;
       if (kind === 'children') this.stats.children++;
       if (APPENDED_KINDS.some((each) => each === kind) && !this.#accepted.has(`${kind} ${key}`))
         fail('a stale attempt writes nothing', `${key} is stored, but was never accepted`);
@@ -96,10 +96,10 @@ export class StepChecker {
     const waits = histories.listWaits(id);
     // After a retry, the next batch ends an overdue sleep, and the next attempt reopens children.
     const reopensChildren = status.history?.retriesChildren && (suspension?.until ?? 0) <= nowMs;
-    for (const { kind, name, until, workflowId } of waits)
+    for (const { kind, name, until, workflowId, line } of waits)
       if (
         workflowId === null
-          ? until < nowMs && status.retriedAt < nowMs
+          ? until < nowMs && line === undefined && status.retriedAt < nowMs
           : !tasks.has(workflowId) && !reopensChildren
       )
         fail(CHECK, `${id} waits past the end of ${kind} ${name}`);

@@ -1,5 +1,6 @@
 import pLimit from 'p-limit';
 import { QuorateClient } from '../../../src/client/index.js';
+import { VERSIONS } from '../../../src/model/versions.js';
 import { sleep } from '../../../src/shared/clock.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 import { SimFailure } from '../failure.js';
@@ -55,7 +56,6 @@ export class ProgramCluster {
   readonly #client: QuorateClient;
   readonly #trials = new Map<string, Trial>();
   readonly #limiters = new Map<Process, ReturnType<typeof pLimit>>();
-  /** Under a rate limit no step is retried in place, so every backoff suspends its task. */
   readonly #hasRateLimit: boolean;
   #current: Trial | null = null;
   /** The node that started a handler most recently. */
@@ -63,8 +63,10 @@ export class ProgramCluster {
   #faultsInProgress = 0;
 
   constructor(seed: number) {
-    this.#hasRateLimit = seed % 2 === 1;
+    this.#hasRateLimit = seed % 4 !== 0;
     this.scenario = new Scenario('reference', seed, {
+      // Before cluster version 3, every backoff under a rate limit suspends its task.
+      ...(seed % 2 === 1 && { build: { ...VERSIONS, releases: VERSIONS.releases.slice(0, 2) } }),
       managers: 3,
       workers: 2,
       timing: TIMING,

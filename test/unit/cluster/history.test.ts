@@ -11,6 +11,7 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/model.js';
 import type { SerializedValue } from '../../../src/model/payload.js';
 import type { EntryWrite } from '../../../src/model/history.js';
+import { queueOf } from '../../../src/model/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, submit } from './helpers.js';
 
@@ -464,3 +465,33 @@ t.test('only the attempt that has suspended a task resumes it, and only by a not
   c.place();
   t.equal(c.task('a').status.state, 'assigned');
 });
+
+t.test(
+  'retries pass a rate limit oldest first, and a start touches only two of them',
+  async (t) => {
+    const { c, entries } = start();
+    const rateLimit = { max: 1, per: 500, burst: null };
+    c.apply({
+      type: 'upsertQueue',
+      name: queueOf(c.task('a')),
+      settings: { rateLimit },
+      merge: true,
+    });
+    const backoff = (n: number): Entry => ({ kind: 'backoff', name: `${n}`, delay: 100 - n });
+    // The last is from a worker of 0.5.0, which knows of no limit for it.
+    c.write('a', [...times(50, (n) => ({ ...backoff(n), totalDelay: 100 })), backoff(0)]);
+    c.at += 100;
+    c.apply(TICK);
+    t.same(entries(51), ['end 49', 'end 50']);
+    for (const ref of [48, 47, 46]) {
+      const before = new Set(c.state.histories.listWaits(A));
+      c.at += 500;
+      t.equal(nextDueMs(c.state), c.at);
+      c.apply(TICK);
+      const changed = c.state.histories.listWaits(A).filter((each) => !before.has(each));
+      t.same([entries().at(-1), changed.length], [`end ${ref}`, 1]);
+    }
+    c.suspend('a');
+    t.same(c.state.histories.listWaits(A), [], 'a suspended task waits for the limit itself');
+  },
+);

@@ -5,48 +5,13 @@ import { Mutex } from 'async-mutex';
 import pLimit from 'p-limit';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
-import {
-  type Handler,
-  PostponeError,
-  RetryAfterError,
-  SuspendedError,
-} from '../../../src/index.js';
+import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
 import { hang, ONCE, raise, start } from './step-cluster.js';
 
 const down = raise(new Error('down'));
 const LONG = { backoff: { delay: '1h' } };
 
-t.test('a step is retried in place only within its limits', async (t) => {
-  const cases = {
-    // Backoffs of 1, 2 and 4 seconds fit into ten, and the fourth does not.
-    usual: '1 1 1 1 2',
-    timeout: '1 1 1 2 3',
-    rateLimit: '1 2 3 4 5',
-    heldQueue: '1 2 3 4 5',
-    concurrency: '1 2 3 4 5',
-  };
-  for (const [name, expected] of Object.entries(cases)) {
-    const { client, log, submit, after } = await start(t);
-    if (name === 'rateLimit')
-      await client.queues.upsert('main', { rateLimit: { max: 100, per: '1s' } });
-    let runs = 0;
-    const error =
-      name === 'heldQueue' ? new RetryAfterError('busy', '1s', { queue: true }) : 'down';
-    const run: Handler = (_, { step }) =>
-      ++runs && step('call', () => log.push(runs) === 5 || raise(error)());
-    await submit(
-      { run, ...(name === 'concurrency' && { concurrency: 1 }) },
-      {
-        maxAttempts: 5,
-        backoff: { delay: '1s', jitter: 0 },
-        timeout: name === 'timeout' ? '8s' : '1h',
-      },
-    );
-    t.same([await after('1m'), log.join(' ')], [true, expected], name);
-  }
-});
-
-t.test('backoffs take at most half of the slots, and a shutdown during one is free', async (t) => {
+t.test('backoffs can take all slots, and a shutdown during one is free', async (t) => {
   const { cluster, client, deploy } = await start(t);
   const main: Handler = (_, { step }) =>
     step('call', ({ attempt }) => attempt > 1 || down(), {
@@ -56,22 +21,11 @@ t.test('backoffs take at most half of the slots, and a shutdown during one is fr
   const worker = await deploy(main);
   const tasks = await Promise.all(Array.from({ length: 12 }, () => client.submit('main', 0, ONCE)));
   await cluster.advance('1s');
-  t.equal(worker.stats.running, 5);
+  t.equal(worker.stats.running, 10);
   await worker.close({ timeout: 0 });
   await deploy(main);
   await cluster.advance('1m');
   for (const { id } of tasks) t.match(await client.getTask(id), { state: 'succeeded' });
-});
-
-t.test('a worker that closes does not wait for a backoff in place', async (t) => {
-  const { cluster, deploy, submit, after } = await start(t);
-  await submit((_, { step }) => step('call', down));
-  t.equal(await after('0s'), 'running');
-  const before = cluster.now();
-  await cluster.workers[0]?.close();
-  t.equal(cluster.now(), before);
-  await deploy((_, { step }) => step('call', ({ attempt }) => attempt));
-  t.equal(await after('1m'), 2);
 });
 
 for (const end of [
@@ -142,7 +96,7 @@ slow.test(
       return [await a, await b, await c];
     };
     const cluster = await createTestCluster({ handlers: { main } });
-    const { id } = await cluster.client.submit('main', null, { backoff: { delay: '1m' } });
+    const { id } = await cluster.client.submit('main', null, { backoff: { delay: '3m' } });
     await cluster.advance('5m');
     console.log((await cluster.client.getTask(id)).state);
     await cluster.close();

@@ -32,7 +32,8 @@ t.test('a step has its own count and backoff, which its errors can override', as
       policy,
     ),
   );
-  t.equal(await after('30s'), 'pending', 'a backoff holds no slot');
+  t.equal(await after('30s'), 'running', 'a backoff of a minute keeps its slot');
+  t.equal(await after('1m'), 'pending', 'a longer wait holds no slot');
   t.equal(await after('1h'), 'last');
   t.same(log.join(' '), '1,0 2,1 2,6 3,8 4,17');
   t.match(await client.getTask('main'), { attempt: 1 });

@@ -99,6 +99,10 @@ t.test('a field of a model that has no value is undefined, and a hidden one fail
   }
   const getters = {
     deletedAt: () => undefined,
+    address: () => ({ toJSON: () => ({ geo: {} }) }),
+    office: () => ({ toJSON() {} }),
+    secret: () => ({ toJSON: () => ({ keys: [] }) }),
+    id: () => 'without an _id',
     hidden: () => 1,
     broken: raise(new Error('not loaded')),
     lazy: () => Promise.reject(new Error('no connection')),
@@ -109,9 +113,36 @@ t.test('a field of a model that has no value is undefined, and a hidden one fail
   await deploy(
     async (name, { step }) => typeof Reflect.get(await step('row', () => new Model()), name),
   );
-  t.equal(await client.run('main', 'deletedAt'), 'undefined');
-  for (const name of ['hidden', 'broken', 'lazy'])
+  for (const name of ['deletedAt', 'address', 'office'])
+    t.equal(await client.run('main', name), 'undefined');
+  for (const name of ['secret', 'id', 'hidden', 'broken', 'lazy'])
     await t.rejects(client.run('main', name), { code: 'invalidStep' }, name);
+});
+
+t.test("a document's id is stored beside its _id, and plain objects do not change", async (t) => {
+  class Document {
+    toJSON = () => ({ _id: 'a1' });
+    get id(): string {
+      return 'a1';
+    }
+  }
+  const { submit, after } = await start(t);
+  const plain = { _id: 'b2', address: {} };
+  await submit((_, { step }) => step('rows', () => [new Document(), plain]));
+  t.same(await after('0s'), [{ _id: 'a1', id: 'a1' }, plain]);
+});
+
+t.test('a checkpoint keeps the previous error as plain data', async (t) => {
+  const { submit, after } = await start(t);
+  await submit(async (_, { attempt, getCheckpoint, setCheckpoint }) => {
+    if (attempt > 1) return [getCheckpoint('error'), getCheckpoint('last')];
+    const error = Object.assign(new TypeError('down'), { status: 503, password: 'hidden' });
+    await setCheckpoint('error', error);
+    await setCheckpoint('last', { attempt, error });
+    throw error;
+  });
+  const error = { name: 'TypeError', message: 'down', status: 503 };
+  t.same(await after('1m'), [error, { attempt: 1, error }]);
 });
 
 t.test('errors inside values are copied like thrown ones, with their marks', async (t) => {

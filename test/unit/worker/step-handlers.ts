@@ -20,6 +20,14 @@ export default defineHandlers({
   },
   hangs: (_input: unknown, { step }) =>
     step('call', () => new Promise(() => {})).catch(({ code }) => code),
+  /** With `blocks`, its first run never returns to the event loop, while its timeout rests. */
+  retries(blocks: boolean, { step, attempt: run }) {
+    if (blocks && run === 1)
+      void setTimeout(1000).then(() =>
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0),
+      );
+    return step('call', ({ attempt }) => attempt > 1 || Promise.reject(new Error('503')));
+  },
   races: (_input: unknown, { waitForSignal }) =>
     Promise.race([waitForSignal('never'), setTimeout(300, 'timer')]),
   async large(_input: unknown, { step, sleep }) {

@@ -19,7 +19,8 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   writeFileSync(join(secrets, 'KEY'), 'a-long-secret-value', { mode: 0o600 });
   const handlers = new URL('./step-handlers.js', import.meta.url);
   const options = { managers, handlers, threads: 1, secrets, dataDir: null, logger: silentLogger };
-  await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
+  const worker = cluster.closing(new Worker({ nodeId: 'w', ...options }));
+  await worker.start();
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
 
   const { id } = await client.submit('continues', null);
@@ -57,7 +58,21 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   const limits = { timeout: '3s', stopTimeout: '2s', maxAttempts: 1 };
   if (!isQuick)
     t.equal(await client.run('hangs', null, limits), 'timedOut', 'its thread had to be ended');
+  await client.queues.upsert('retries', { rateLimit: { max: 10, per: '1s' } });
+  for (const outcome of ['succeeded', 'timedOut']) {
+    const backoff = { delay: '4s', jitter: 0 };
+    const options = { timeout: '3s', stopTimeout: 100, backoff };
+    const task = await client.submit('retries', outcome === 'timedOut', options);
+    const { attempts } = await client.waitFor(task.id);
+    t.equal(attempts[0]?.outcome, outcome, 'the timeout rests, but only during the backoff');
+  }
   t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
+
+  const last = await client.submit('retries', false);
+  const hasFailed = async () => (await client.listCheckpoints(last.id)).length > 0;
+  await waitFor('the backoff', hasFailed, () => 'no entry');
+  await worker.close({ timeout: '1m' });
+  t.equal((await client.getTask(last.id)).state, 'succeeded', 'a close waits for a retry');
 });
 
 t.test(

@@ -4,6 +4,7 @@ import type { Task } from '../../../model/model.js';
 import type { SerializedValue } from '../../../model/payload.js';
 import {
   FOREVER,
+  HELD_NOTE,
   type HistoryEntry,
   MAX_ENTRY_ERROR_CHARS,
   type WaitKind,
@@ -29,6 +30,7 @@ import {
 import { dequeue } from '../../state/queue.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { enqueueUnlessBlocked } from '../../state/unique-keys.js';
+import { admitRetry, findClosedLimit } from './retry-limits.js';
 
 type End = Pick<HistoryEntry, 'payload' | 'code' | 'error'>;
 
@@ -83,6 +85,7 @@ export const toOpenWait = (
   until,
   workflowId: workflowId ?? null,
   nonCancellable: entry.nonCancellable === true,
+  ...(entry.kind === 'backoff' && entry.totalDelay !== undefined && { isPaced: true }),
 });
 
 /** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
@@ -99,8 +102,21 @@ export function openWait(
   else if (wait.kind === 'wait') {
     const payload = takeSignal(context, task, wait.name);
     if (payload !== undefined) endWait(context, task, wait, { payload });
-  }
+  } else if (wait.isPaced && task.status.nodeId && findClosedLimit(context.state, task)?.isLong)
+    noteHeld(context, task, wait);
   return wait;
+}
+
+/** Tells the attempt not to keep its slot for this backoff. Its other steps may still keep it. */
+function noteHeld(context: ApplyContext, task: TaskEntry, { index }: OpenWait): void {
+  deliver(context, task, { kind: 'note', name: '', ref: index, payload: HELD_NOTE });
+}
+
+/** Ends the backoff of a step now, or as soon as rate limits and holds allow its next try. */
+export function endStepBackoff(context: ApplyContext, task: TaskEntry, wait: OpenWait): void {
+  const verdict = admitRetry(context.state, task, wait);
+  if (verdict === 'admitted') endWait(context, task, wait, {});
+  else if (verdict === 'held') noteHeld(context, task, wait);
 }
 
 /** Returns the value of the oldest unused signal with this name, if there is one. */
@@ -137,7 +153,8 @@ export function endDueWaits(context: ApplyContext): void {
   doBoundedWork(context, MAX_ENDS_PER_BATCH, isDue, () => {
     const wait = histories.next as OpenWait;
     const task = tasks.get(wait.taskId) as TaskEntry;
-    endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : {});
+    if (wait.kind === 'backoff') endStepBackoff(context, task, wait);
+    else endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : {});
     return 1;
   });
 }

@@ -23,7 +23,7 @@ import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '
 import { submitChildren } from './children.js';
 import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
-import { append, deliver, isCancelled, openWait } from './waits.js';
+import { append, deliver, endWait, isCancelled, openWait } from './waits.js';
 import { getOpenPreemption } from '../../../model/attempts.js';
 import { beginsOnceStep, PREEMPTED, recordSavedWork } from '../preemption.js';
 
@@ -193,6 +193,9 @@ export function suspend(
     (hasRule(state, 'suspensionKeepsError') && result.error) || reason,
     result,
   );
+  // From here on the task itself waits for the limit, where `explain` and the queue's figures show it.
+  for (const wait of state.histories.listWaits(task.id))
+    if (wait.line) endWait(context, task, wait, {});
 }
 
 /** The task, if this attempt has suspended it, and the write is the one note that may still follow. */

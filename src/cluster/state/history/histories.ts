@@ -9,17 +9,29 @@ import { Heap, setHeapIndex } from '../heap.js';
 import { waitBytes } from '../sizes.js';
 
 interface Timer {
-  readonly wait: OpenWait;
+  wait: OpenWait;
   heapIndex: number;
+  /** Its position in the heap of its line, if it has been in one. */
+  lineIndex?: number;
 }
 
 /** The records that are left of a history which no task has any more. */
 export type DroppedHistory = Pick<HistoryHeader, 'id' | 'length' | 'counts'>;
 
-/** A total order, so that all replicas end the same waits in a batch. */
-function endsFirst({ wait: a }: Timer, { wait: b }: Timer): boolean {
-  if (a.until !== b.until) return a.until < b.until;
-  return a.taskId === b.taskId ? a.index < b.index : a.taskId < b.taskId;
+/** Makes the orders total, so that all replicas end the same waits in a batch. */
+const breakTie = (a: OpenWait, b: OpenWait): boolean =>
+  a.taskId === b.taskId ? a.index < b.index : a.taskId < b.taskId;
+
+const endsFirst = ({ wait: a }: Timer, { wait: b }: Timer): boolean =>
+  a.until === b.until ? breakTie(a, b) : a.until < b.until;
+
+function cameFirst({ wait: a }: Timer, { wait: b }: Timer): boolean {
+  const lead = (b.line?.since ?? 0) - (a.line?.since ?? 0);
+  return lead === 0 ? breakTie(a, b) : lead > 0;
+}
+
+function setLineIndex(timer: Timer, index: number): void {
+  timer.lineIndex = index;
 }
 
 const toMap = (timers: Timer | Map<number, Timer>): Map<number, Timer> =>
@@ -43,6 +55,8 @@ export class Histories {
   readonly #byTask = new Map<TaskId, Timer | Map<number, Timer>>();
   readonly #byWorkflow = new Map<TaskId, OpenWait>();
   readonly #timers = new Heap<Timer>(endsFirst, setHeapIndex);
+  /** The backoffs that wait for a limit, by the id of their line. Only the first is in `#timers`. */
+  readonly #lines = new Map<string, Heap<Timer>>();
 
   /** The wait whose time is over first. */
   get next(): OpenWait | undefined {
@@ -83,20 +97,52 @@ export class Histories {
       wait.taskId,
       timers === undefined ? timer : toMap(timers).set(wait.index, timer),
     );
-    if (wait.until !== FOREVER) this.#timers.push(timer);
+    this.#index(timer);
+  }
+
+  /** Replaces the open wait with the same task and index. */
+  replaceWait(wait: OpenWait): void {
+    const timer = this.#timersOf(wait).get(wait.index) as Timer;
+    this.#unindex(timer);
+    timer.wait = wait;
+    this.#index(timer);
+  }
+
+  removeWait(wait: OpenWait): void {
+    const timers = this.#timersOf(wait);
+    this.#unindex(timers.get(wait.index) as Timer);
+    timers.delete(wait.index);
+    if (timers.size === 0) this.#byTask.delete(wait.taskId);
+  }
+
+  #timersOf({ taskId }: OpenWait): Map<number, Timer> {
+    return toMap(this.#byTask.get(taskId) as Timer | Map<number, Timer>);
+  }
+
+  #index(timer: Timer): void {
+    const { wait } = timer;
+    if (wait.line) this.#changeLine(wait.line.id, (line) => line.push(timer));
+    else if (wait.until !== FOREVER) this.#timers.push(timer);
     if (wait.workflowId !== null) this.#byWorkflow.set(wait.workflowId, wait);
     this.dirtyWaits.set(idOf(wait), wait);
     this.bytes += waitBytes(wait);
   }
 
-  removeWait(wait: OpenWait): void {
-    const timers = toMap(this.#byTask.get(wait.taskId) as Timer | Map<number, Timer>);
-    this.#timers.delete((timers.get(wait.index) as Timer).heapIndex);
-    timers.delete(wait.index);
-    if (timers.size === 0) this.#byTask.delete(wait.taskId);
+  #unindex({ wait, heapIndex, lineIndex = -1 }: Timer): void {
+    if (wait.line) this.#changeLine(wait.line.id, (line) => line.delete(lineIndex));
+    else this.#timers.delete(heapIndex);
     if (wait.workflowId !== null) this.#byWorkflow.delete(wait.workflowId);
     this.dirtyWaits.set(idOf(wait), null);
     this.bytes -= waitBytes(wait);
+  }
+
+  #changeLine(id: string, change: (line: Heap<Timer>) => void): void {
+    const line = this.#lines.get(id) ?? new Heap(cameFirst, setLineIndex);
+    this.#lines.set(id, line);
+    this.#timers.delete(line.first?.heapIndex ?? -1);
+    change(line);
+    if (line.first === undefined) this.#lines.delete(id);
+    else this.#timers.push(line.first);
   }
 
   /** Lets this batch and the next ones delete the records of a history. */

@@ -1,5 +1,6 @@
 import { Heap } from '../../../cluster/state/heap.js';
 import { getStopCause } from '../../../model/attempts.js';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
 import type { Task } from '../../../model/model.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Epoch, TaskId } from '../../../model/ids.js';
@@ -37,6 +38,7 @@ export function timeoutController({ host }: ControllerContext): Controller {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
       if (event.type === 'stop') track(host.state.tasks.get(event.taskId), nowMs);
+      else if (event.type === 'appended') timeouts.onAppended(host.state.tasks.get(event.taskId));
       else if (event.type === 'started')
         timeouts.add(
           event.taskId,
@@ -89,6 +91,8 @@ const soonerFirst = (a: TimeoutEntry, b: TimeoutEntry): boolean => a.at < b.at;
 export class AttemptTimeouts {
   #heap = new Heap(soonerFirst);
   #sweepThreshold = MIN_SWEEP_SIZE;
+  /** The tasks whose worker may have begun the timeout anew since their deadline was set. */
+  readonly #renewed = new WeakSet<Task>();
 
   get size(): number {
     return this.#heap.items.length;
@@ -111,6 +115,11 @@ export class AttemptTimeouts {
     this.#heap.push({ at: nowMs + timeoutMs + stopTimeoutMs + MARGIN_MS, taskId, epoch });
   }
 
+  /** The new entry may end the backoff of a step, whose retry has the whole timeout. */
+  onAppended(task: Task | undefined): void {
+    if (task?.options.timeout) this.#renewed.add(task);
+  }
+
   /** Postpones all deadlines after a leader stall, because timely reports may still be unread. */
   onStall(ms: number): void {
     for (const due of this.#heap.items) due.at += ms;
@@ -125,7 +134,13 @@ export class AttemptTimeouts {
       due = this.#heap.first
     ) {
       this.#heap.remove();
-      if (isRunning(due, state)) found.push({ taskId: due.taskId, epoch: due.epoch });
+      if (!isRunning(due, state)) continue;
+      const { taskId, epoch } = due;
+      const task = state.tasks.get(taskId) as Task;
+      const { timeout, stopTimeout } = task.options;
+      if (getStopCause(task) === null && (this.#renewed.delete(task) || mayRest(task, state)))
+        this.add(taskId, epoch, timeout, stopTimeout, nowMs, state);
+      else found.push({ taskId, epoch });
     }
     return found;
   }
@@ -137,6 +152,12 @@ export class AttemptTimeouts {
     this.#sweepThreshold = Math.max(MIN_SWEEP_SIZE, this.size * 2);
   }
 }
+
+/** Whether a step may be waiting for its next try in its slot, so that the timeout rests. */
+const mayRest = ({ id }: Task, { histories, nowMs }: ClusterState): boolean =>
+  histories
+    .listWaits(id)
+    .some(({ isPaced, until }) => isPaced && until <= nowMs + MAX_WAIT_IN_SLOT_MS);
 
 function isRunning(due: TimeoutEntry, state: ClusterState): boolean {
   const task = state.tasks.get(due.taskId);

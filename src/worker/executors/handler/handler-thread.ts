@@ -55,8 +55,9 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
   read: forwardHook(owner, 'read'),
   readChildren: forwardHook(owner, 'readChildren'),
   readFailedChildren: forwardHook(owner, 'readFailedChildren'),
-  keepSlot: forwardHook(owner, 'keepSlot'),
-  waitForClose: forwardHook(owner, 'waitForClose'),
+  admitRetry: forwardHook(owner, 'admitRetry'),
+  pauseTimeout: forwardHook(owner, 'pauseTimeout'),
+  restartTimeout: forwardHook(owner, 'restartTimeout'),
   suspendAfterStop: forwardHook(owner, 'suspendAfterStop'),
   watch(listener) {
     if (owner !== assignment) return;

@@ -44,6 +44,7 @@ import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
 import { describeEnd, type HandlerEnd, type RunEnd } from './steps/calls.js';
+import { followsBackoff } from './steps/limiter-waits.js';
 import { Steps } from './steps/steps.js';
 import { isSuspension } from './steps/unanswered.js';
 import {
@@ -202,7 +203,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #maxBlockMs: number;
-  readonly #startedAt: number;
+  /** When the timeout ends. Infinity if there is none, or while it rests. */
+  #timeoutAt: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
   #hasRun = false;
   #finished = false;
@@ -237,7 +239,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
-    this.#startedAt = options.clock.nowMs();
+    this.#timeoutAt = options.clock.nowMs() + (assignment.timeout || Number.POSITIVE_INFINITY);
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -333,7 +335,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         dependencyTraces: this.#assignment.dependencyTraces ?? null,
         results: read === undefined ? noResults : () => collectResults(read),
         streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-        step: (name, body, options) => this.#getSteps().step(name, body, options) as never,
+        step: (name, body, options) => this.#step(name, body, options) as never,
         sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
         waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
         runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
@@ -360,6 +362,15 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
   }
 
+  #step(...values: Parameters<Steps['step']>): Promise<unknown> {
+    // Its time has run out behind a limiter. A task with a single attempt must not start again.
+    if (this.#stopReason === 'timeout' && followsBackoff() && this.#assignment.maxAttempts > 1)
+      this.#openHistory()
+        .suspendAfterStop()
+        .catch(() => {});
+    return this.#getSteps().step(...values);
+  }
+
   #openHistory(): HistoryPort {
     const port = this.#hooks.openHistory?.();
     if (port === undefined) throw new Error('steps need the hook openHistory');
@@ -368,10 +379,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #getSteps(history: StoredHistory = NO_HISTORY): Steps {
     if (this.#steps !== null) return this.#steps;
+    const port = this.#openHistory();
+    const { timeout } = this.#assignment;
     this.#steps = new Steps(
       {
         assignment: this.#assignment,
-        port: this.#openHistory(),
+        port,
         secrets: this.#resources.secrets,
         clock: this.#clock,
         errorClasses: this.#handler.errors,
@@ -384,6 +397,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         hasMiddleware: () => this.#onSuspended !== null,
         isWorkerClosing: () => this.#isWorkerClosing,
         onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
+        getTimeoutAt: () => this.#timeoutAt,
+        pauseTimeout: (length) => {
+          this.#timeoutAt = Number.POSITIVE_INFINITY;
+          if (timeout > 0) port.pauseTimeout(length).catch(() => {});
+        },
+        restartTimeout: () => {
+          if (timeout === 0) return;
+          this.#timeoutAt = this.#clock.nowMs() + timeout;
+          port.restartTimeout().catch(() => {});
+        },
         resume: (write) => this.#hooks.resume?.(this.taskId, this.epoch, write),
         onEnd: (end) => this.#onRunEnd(end),
       },
@@ -447,9 +470,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   remainingBlockMs(blockedMs: number): number {
     const { timeout, stopTimeout } = this.#assignment;
-    return timeout === 0
-      ? this.#maxBlockMs - blockedMs
-      : this.#startedAt + timeout + stopTimeout - this.#clock.nowMs();
+    if (timeout === 0) return this.#maxBlockMs - blockedMs;
+    // Code outside the steps can block while the timeout rests.
+    const isResting = this.#timeoutAt === Number.POSITIVE_INFINITY;
+    return stopTimeout + (isResting ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs());
   }
 
   get hasRejectedSteps(): boolean {
@@ -527,8 +551,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #checkTimeout(): void {
     const { timeout } = this.#assignment;
     // PERF: most tasks have no timeout.
-    if (timeout > 0 && this.#clock.nowMs() - this.#startedAt >= timeout)
-      this.#stopReason ??= 'timeout';
+    if (timeout > 0 && this.#clock.nowMs() >= this.#timeoutAt) this.#stopReason ??= 'timeout';
   }
 
   #end(outcome: ExecutionOutcome): void {

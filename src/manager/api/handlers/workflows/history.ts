@@ -10,6 +10,7 @@ import {
   type HistoryWrite,
   MAX_HISTORY_BYTES,
 } from '../../../../model/history.js';
+import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
@@ -73,7 +74,7 @@ async function prepareWrite(
   // A repeat is not validated again, because the deadline of a child may have passed since.
   if (history?.epoch === epoch && history.seq >= given.seq)
     return { seq: given.seq, entries: [], values: [] };
-  const write = toStoredWrite(given);
+  const write = toStoredWrite(given, hasRule(deps.replica.state, 'pacedRetries'));
   if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
   const index = given.entries.findIndex(({ kind }) => kind === 'children');
   const entry = write.entries[index];
@@ -91,7 +92,10 @@ async function prepareWrite(
 }
 
 /** The write without its children, or null if a value is too large for any history. */
-function toStoredWrite({ seq, entries, values }: Write): HistoryWrite<TaskTemplate> | null {
+function toStoredWrite(
+  { seq, entries, values }: Write,
+  isPaced: boolean,
+): HistoryWrite<TaskTemplate> | null {
   let fits = true;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
@@ -101,8 +105,11 @@ function toStoredWrite({ seq, entries, values }: Write): HistoryWrite<TaskTempla
   const write = {
     seq,
     entries: entries.map(
-      ({ children: _, payload, ...entry }): EntryWrite<TaskTemplate> =>
-        payload === undefined ? entry : { ...entry, payload: toStored(payload) },
+      ({ children: _, totalDelay, payload, ...entry }): EntryWrite<TaskTemplate> => ({
+        ...entry,
+        ...(isPaced && totalDelay !== undefined && { totalDelay }),
+        ...(payload !== undefined && { payload: toStored(payload) }),
+      }),
     ),
     values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
   };

@@ -1,6 +1,7 @@
 import { isPostponement } from '../../errors.js';
 import { formatStopReason } from '../../executor.js';
 import type { SecretMask } from '../../mask.js';
+import { Backoffs } from './backoffs.js';
 import {
   type Call,
   type Scope,
@@ -16,9 +17,6 @@ import { checkStored, encodeJson } from './requests.js';
 import { describeFailedTry } from './retries.js';
 import { splitValue } from './stored-values.js';
 
-/** How long one step may wait for its backoffs in one run, in total. */
-const MAX_BACKOFF_IN_PLACE_MS = 10_000;
-
 /** What the bodies need of their run. */
 interface Run {
   readonly open: ReadonlyMap<string, Call>;
@@ -29,7 +27,7 @@ interface Run {
   append(call: Call, fields: Omit<NewEntry, 'name'>): void;
   note(note: Note, name: string): void;
   abort(error: unknown): void;
-  /** A body has ended, or backoffs can no longer keep the slot. */
+  /** A body has ended, or a retry may begin. */
   onChange(): void;
 }
 
@@ -41,6 +39,7 @@ export class Bodies {
   readonly due = new Set<Call>();
   /** unknown: no body has run, so one of an earlier attempt may lack its outcome. */
   outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
+  readonly backoffs: Backoffs;
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #mask: SecretMask;
@@ -48,18 +47,16 @@ export class Bodies {
   /** The at-most-once steps whose start this run has noted, and whose body has not begun. */
   readonly #starting = new Set<Call>();
   readonly #running = new Set<Call>();
-  /** The steps that are retried in place, with the sum of their backoffs in milliseconds. */
-  readonly #inPlace = new Map<Call, number>();
   #requestedBegin = -1;
+  /** Whether a step has used a part of the current timeout, and has finished. */
   #hasFinishedStep = false;
-  #closing: Promise<void> | null = null;
-  #isClosing = false;
 
   constructor(host: StepsHost, replay: Replay, mask: SecretMask, run: Run) {
     this.#host = host;
     this.#replay = replay;
     this.#mask = mask;
     this.#run = run;
+    this.backoffs = new Backoffs(host, replay, run.onChange);
   }
 
   get isRunning(): boolean {
@@ -68,12 +65,7 @@ export class Bodies {
 
   /** Whether no body runs, and a step waits to be retried in this run. */
   get isInBackoff(): boolean {
-    return !this.isRunning && [...this.#inPlace.keys()].some(({ key }) => this.#run.open.has(key));
-  }
-
-  /** Whether the run waits for such a step instead of suspending. It must not delay a shutdown. */
-  get keepsSlot(): boolean {
-    return this.isInBackoff && !this.#isClosing;
+    return !this.isRunning && this.backoffs.keepsSlot;
   }
 
   #hasBegun({ step, isCancellable }: Call): boolean {
@@ -127,12 +119,13 @@ export class Bodies {
         this.#run.append(call, { kind: 'begin', seen: step.beginsAt });
         continue;
       }
+      if (!this.backoffs.admit(call)) continue;
       const needsNote = step.policy.isAtMostOnce && !this.#starting.has(call);
       const wasInterrupted = needsNote && this.#replay.started.has(call.name);
       if (wasInterrupted || this.#replay.timedOut.has(call.name)) {
         this.due.delete(call);
         const error = wasInterrupted ? toInterruption(call) : this.#toTimeout(call);
-        this.#run.append(call, describeFailedTry(this.#getTry(call), error, this.#mask));
+        this.#run.append(call, this.#describeFailedTry(call, error));
       } else if (needsNote) {
         this.#starting.add(call);
         this.#run.note({ type: 'started' }, call.name);
@@ -165,8 +158,7 @@ export class Bodies {
     const scope: Scope = { owner: host, step: call.name, isRefused: false };
     const startedAt = host.clock.nowMs();
     const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
-    const waitedMs = this.#inPlace.get(call) ?? 0;
-    this.#inPlace.delete(call);
+    if (this.backoffs.onTry(call)) this.#hasFinishedStep = false;
     this.#running.add(call);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
     try {
@@ -190,12 +182,9 @@ export class Bodies {
       )
         this.#run.abort(error);
       else {
-        const entry = describeFailedTry(this.#getTry(call), error, this.#mask);
-        const elapsedMs = getElapsedMs();
+        const entry = this.#describeFailedTry(call, error);
         if (entry.kind === 'failure') this.#hasFinishedStep = true;
-        else if (!isPostponement(error) && entry.postpone === undefined)
-          await this.#keepSlot(call, waitedMs, entry.delay ?? 0);
-        this.#run.append(call, { ...entry, elapsedMs });
+        this.#run.append(call, { ...entry, elapsedMs: getElapsedMs() });
       }
     } finally {
       scope.owner = null;
@@ -204,16 +193,8 @@ export class Bodies {
     }
   }
 
-  async #keepSlot(call: Call, waitedMs: number, delayMs: number): Promise<void> {
-    if (waitedMs + delayMs > MAX_BACKOFF_IN_PLACE_MS) return;
-    const { port } = this.#host;
-    if (!(await port.keepSlot(delayMs).catch(() => false))) return;
-    this.#inPlace.set(call, waitedMs + delayMs);
-    const leave = (): void => {
-      this.#isClosing = true;
-      this.#run.onChange();
-    };
-    this.#closing ??= port.waitForClose().then(leave, leave);
+  #describeFailedTry(call: Call, error: unknown): Omit<NewEntry, 'name'> {
+    return this.backoffs.addTotal(call, describeFailedTry(this.#getTry(call), error, this.#mask));
   }
 
   #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number): void {

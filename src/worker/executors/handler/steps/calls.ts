@@ -9,6 +9,7 @@ import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
 import { codedError, NonRetryableError, readProperty, type StoppedError } from '../../errors.js';
 import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
+import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
 import type { CallKind, Note } from './replay.js';
 import type { RetryPolicy } from './retries.js';
 
@@ -29,6 +30,11 @@ export interface StepsHost {
   isWorkerClosing(): boolean;
   /** The run begins or ceases to do nothing but wait for a step's backoff in its slot. */
   onIdleChanged(isIdle: boolean): void;
+  /** When the timeout ends, on `clock`. Infinity if there is none, or while it rests. */
+  getTimeoutAt(): number;
+  /** As those of the port. The watchdog for blocked loops follows them too. */
+  pauseTimeout(length: number): void;
+  restartTimeout(): void;
   /** Ends the suspension with which this run has ended. */
   resume(write: HistoryWrite<never>): void;
   /** Called once, when no body runs and everything is stored. */
@@ -119,5 +125,10 @@ export function createAnswer(): Pick<Call, 'answer' | 'resolve' | 'reject'> {
   const answer = new Promise((...functions) => {
     [resolve, reject] = functions;
   });
-  return { answer, resolve, reject };
+  if (followsBackoff()) markDelayed(answer);
+  const observe = (settle: Call['resolve']) => (value: unknown) => {
+    onAnswer(answer);
+    settle(value);
+  };
+  return { answer, resolve: observe(resolve), reject: observe(reject) };
 }

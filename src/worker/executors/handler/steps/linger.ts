@@ -16,17 +16,17 @@ const MAX_TIMER_MS = 86_400_000;
 export class Linger {
   readonly #clock: Clock;
   readonly #knownMs: number;
-  readonly #timeoutAt: number;
+  readonly #getTimeoutAt: () => number;
   #activeAt: number;
   #endedAt = 0;
   #timer: Timer | null = null;
 
-  /** `knownMs` is the longest await of earlier runs, and `timeoutMs` that of the task. Both may be 0. */
-  constructor(clock: Clock, knownMs: number, timeoutMs: number) {
+  /** `knownMs` is the longest await of earlier runs, or 0. */
+  constructor(clock: Clock, knownMs: number, getTimeoutAt: () => number) {
     this.#clock = clock;
     this.#knownMs = knownMs;
     this.#activeAt = clock.nowMs();
-    this.#timeoutAt = this.#activeAt + (timeoutMs || Number.POSITIVE_INFINITY);
+    this.#getTimeoutAt = getTimeoutAt;
   }
 
   /** The handler has made a call, or has got an answer. */
@@ -39,7 +39,7 @@ export class Linger {
     if (this.#knownMs === 0) return false;
     const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#knownMs);
     // The margin must not make the attempt time out.
-    const affordableMs = Math.max(this.#knownMs, (this.#timeoutAt - this.#activeAt) / 2);
+    const affordableMs = Math.max(this.#knownMs, (this.#getTimeoutAt() - this.#activeAt) / 2);
     const leftMs = this.#activeAt + Math.min(wantedMs, affordableMs) - this.#clock.nowMs();
     if (leftMs <= 0) return false;
     this.#timer?.cancel();

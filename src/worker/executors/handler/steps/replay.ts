@@ -55,6 +55,8 @@ export type Note =
   | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
   /** What JSON lacks of the value that the step with this name stores next. */
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
+  /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
+  | { readonly type: 'held' }
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -75,6 +77,10 @@ export interface StoredCall {
   /** The tries of a step that have counted. */
   tries: number;
   isInBackoff: boolean;
+  /** The `totalDelay` of its last backoff, whether that try was free, and whether it has a HELD_NOTE. */
+  totalDelay?: number | undefined;
+  isPostponed?: boolean;
+  isHeld?: boolean;
   parts?: readonly StoredPart[] | undefined;
   outcome: { readonly entry: HistoryEntry; readonly index: number } | null;
 }
@@ -169,7 +175,9 @@ export class Replay {
         this.#endTry(name);
         const call = this.#getCall('step', entry);
         this.#waits.set(index, call);
-        return Object.assign(call, { tries: entry.tries ?? 0, isInBackoff: true });
+        const { tries = 0, totalDelay } = entry;
+        const backoff = { totalDelay, isPostponed: tries === call.tries, isHeld: false };
+        return Object.assign(call, { tries, isInBackoff: true }, backoff);
       }
       case 'sleep':
       case 'children':
@@ -206,6 +214,7 @@ export class Replay {
     const note = decodeValue(entry.payload as SerializedValue) as Note;
     if (note.type === 'noChildren')
       return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
+    if (note.type === 'held') (this.#waits.get(entry.ref as number) as StoredCall).isHeld = true;
     if (note.type === 'restart' || note.type === 'cursor') this.restartIndex = index;
     if (note.type === 'input') this.input = note.input;
     else if (note.type === 'openAtCancel') this.openAtCancel.set(note.index, new Set(note.steps));

@@ -9,8 +9,9 @@ import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../.
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
-import { codedError } from '../../errors.js';
+import { codedError, isError } from '../../errors.js';
 import type { SecretMask } from '../../mask.js';
+import { splitValue } from './stored-values.js';
 
 /** One value, or the children of one call, must fit into a report. */
 const MAX_ITEM_BYTES = 4 << 20;
@@ -26,6 +27,16 @@ export function encodeStored(name: string, value: unknown, mask: SecretMask): Se
   const payload = encodeJson(name, value, mask);
   checkJsonLoss(value);
   return payload;
+}
+
+/** Like `encodeStored`, but an error becomes a plain object with its name, message and fields. */
+export function encodeCheckpoint(name: string, value: unknown, mask: SecretMask): SerializedValue {
+  let hasError = false;
+  checkJsonLoss(value, (part) => {
+    hasError ||= isError(part);
+    return !isError(part);
+  });
+  return encodeJson(name, hasError ? splitValue(name, value, mask).json : value, mask);
 }
 
 /** Like `encodeStored`, for a caller that has dealt with the parts that JSON loses. */

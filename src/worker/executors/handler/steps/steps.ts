@@ -38,6 +38,7 @@ import type { ParsedInput } from './parsed-input.js';
 import { type CallKind, type Note, Replay, toKey } from './replay.js';
 import {
   checkName,
+  encodeCheckpoint,
   encodeChildren,
   encodeStored,
   fingerprintChildren,
@@ -100,7 +101,7 @@ export class Steps {
     this.#checkpoints = new Checkpoints(values, this.#replay, (name, note) =>
       this.#note(note, name),
     );
-    this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.assignment.timeout);
+    this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.getTimeoutAt);
     this.#sync = new HistorySync(entries.length, host.port, host.clock, {
       onEntry: (entry, index) => {
         const changed = this.#replay.add(entry, index);
@@ -246,7 +247,7 @@ export class Steps {
       return this.#unanswered.create();
     try {
       checkName(name, this.#mask);
-      const payload = encodeStored(name, value, this.#mask);
+      const payload = encodeCheckpoint(name, value, this.#mask);
       const written = this.#checkpoints[this.#isInBody ? 'setInStep' : 'set'](
         name,
         payload,
@@ -503,11 +504,13 @@ export class Steps {
     if (outcome) {
       const turn = this.#cancel === null ? this.#added.getTurn(call, outcome) : outcome.index;
       this.#turns.add(turn, () => this.#deliver(call, outcome.entry, outcome.index));
-    } else if (call.kind === 'step' && !stored?.isInBackoff) this.#bodies.due.add(call);
+    } else if (stored?.isInBackoff) this.#bodies.backoffs.add(call);
+    else if (call.kind === 'step') this.#bodies.due.add(call);
   }
 
   #deliver(call: Call, { kind, payload = 'null', code, error }: HistoryEntry, index: number): void {
     this.#open.delete(call.key);
+    this.#bodies.backoffs.delete(call);
     if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
     if (kind !== 'step') this.#beginsAt = this.#seen;
     if (code === 'cancelled' && this.#cancel !== null) call.reject(this.#cancel);
@@ -558,6 +561,7 @@ export class Steps {
 
   #rejectAsCancelled(call: Call): void {
     if (this.#bodies.due.delete(call)) this.#open.delete(call.key);
+    this.#bodies.backoffs.delete(call);
     if (call.kind === 'step') this.#unanswered.calls.add(call);
     this.#turns.reserve()(() => {
       this.#unanswered.calls.delete(call);
@@ -569,7 +573,7 @@ export class Steps {
   #schedule(): void {
     if (this.#isScheduled || this.#hasEnded) return;
     this.#isScheduled = true;
-    this.#host.onIdleChanged(false);
+    this.#bodies.backoffs.wake();
     this.#host.clock.soon(() => {
       this.#isScheduled = false;
       try {
@@ -598,8 +602,8 @@ export class Steps {
       this.#bodies.start(isCancelDelayed);
     }
     const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
-    if (end?.type === 'suspended' && this.#bodies.keepsSlot) {
-      this.#host.onIdleChanged(true);
+    if (end?.type === 'suspended' && this.#bodies.isInBackoff) {
+      this.#bodies.backoffs.rest(this.#sync.length);
       return;
     }
     if (end === null || (end.type === 'suspended' && this.#lingers())) return;

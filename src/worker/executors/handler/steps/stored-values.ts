@@ -94,12 +94,14 @@ export function splitValue(
     // `Buffer.from` accepts the JSON of a Buffer, but reads `buffer` and `length` to tell.
     const getters = ArrayBuffer.isView(part) ? [] : listInherited(part, false);
     if (getters.length === 0) return part;
-    const json = part.toJSON(String(path.at(-1) ?? ''));
-    if (typeof json === 'object' && json !== null && !isOpaque(json) && json !== part)
-      mark(
-        part,
-        getters.filter((name) => !Object.hasOwn(json, name) && !isUnsetField(part, name)),
-      );
+    const given = part.toJSON(String(path.at(-1) ?? ''));
+    if (typeof given !== 'object' || given === null || isOpaque(given) || given === part)
+      return { toJSON: () => given };
+    const json = getters.includes('id') ? withId(part, given) : given;
+    mark(
+      part,
+      getters.filter((name) => !Object.hasOwn(json, name) && !isUnsetField(part, name)),
+    );
     return { toJSON: () => json };
   };
 
@@ -171,9 +173,27 @@ function isUnsetField(row: object, name: string): boolean {
     const value = (row as Fields)[name];
     // A lazy relation.
     if (types.isPromise(value)) value.catch(() => {});
-    return value === undefined;
+    return value === undefined || (value !== null && hasToJson(value) && isEmpty(value.toJSON('')));
   } catch {
     return false;
+  }
+}
+
+/** Mongoose shows an unset `address` as `{}`, or as `{ geo: {} }` if its schema nests further. */
+const isEmpty = (json: unknown): boolean =>
+  json === undefined ||
+  (Object.prototype.toString.call(json) === '[object Object]' &&
+    listPrototypes(json as object).length <= 1 &&
+    Object.values(json as object).every(isEmpty));
+
+/** The `id` of a Mongoose document is a getter for its `_id` as a string, which `toJSON` leaves out. */
+function withId(document: object, json: object): object {
+  if (!Object.hasOwn(json, '_id') || Object.hasOwn(json, 'id')) return json;
+  try {
+    const { id } = document as Fields;
+    return typeof id === 'string' ? { ...json, id } : json;
+  } catch {
+    return json;
   }
 }
 

@@ -1,0 +1,57 @@
+/*
+ * Suppose that a queue allows five starts a second, and that the backoffs of forty steps end together
+ * while their tasks keep their slots. No assignment paces those tries, so the end of each backoff does:
+ *
+ *   in backoff -> ended     the limits allow a start, and are charged for it
+ *   in backoff -> in line   a hold or rate limit of the queue or group is closed
+ *   in line    -> ended     it is the first of its line, and the limits allow a start
+ *   either     -> ended     it is due, and its task has left its node: the next assignment is charged
+ *
+ * Only the first wait of a line has a timer (state/history/histories.ts), so a start costs
+ * O(log waits). A batch ends waits before it assigns, so retries go before new tasks.
+ */
+import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
+import { rateOpensAt } from '../../../model/rate.js';
+import type { OpenWait } from '../../../model/stored-history.js';
+import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.js';
+import { chargeRateLimits } from '../../state/queues/queue-table.js';
+import type { ClusterState, TaskEntry } from '../../state/state.js';
+
+/** A line is checked at least this often, because `resume` or new settings can open its limit early. */
+const RECHECK_MS = 1000;
+
+/** The queue or group that allows the task's next start later, or null if both allow it now. */
+export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane }: TaskEntry) {
+  const { name, heldUntil, bucket, settings } = schedulingClass.queueEntry;
+  const queueOpensAt = Math.max(heldUntil, rateOpensAt(bucket, settings.rateLimit));
+  const opensAt = Math.max(queueOpensAt, lane === null ? 0 : groupOpensAt(lane.group));
+  if (opensAt <= nowMs) return null;
+  const id = lane !== null && opensAt > queueOpensAt ? toGroupId(name, lane.group.name) : name;
+  return { id, opensAt, isLong: opensAt > nowMs + MAX_WAIT_IN_SLOT_MS };
+}
+
+/**
+ * For a backoff that is due: charges its try, or puts it in line. The caller must end the wait if it is
+ * `admitted`, and tell the attempt if it is `held` for too long to keep the slot.
+ */
+export function admitRetry(
+  state: ClusterState,
+  task: TaskEntry,
+  wait: OpenWait,
+): 'admitted' | 'waiting' | 'held' {
+  const { histories, queues, nowMs } = state;
+  const { nodeId, revocation } = task.status;
+  if (!wait.isPaced || nodeId === null || revocation !== null) return 'admitted';
+  const limit = findClosedLimit(state, task);
+  if (limit === null) {
+    chargeRateLimits(state, task);
+    if (task.lane !== null) touchGroup(queues, task.lane.group);
+    return 'admitted';
+  }
+  const { since = Math.min(wait.until, nowMs), isHeld: wasHeld = false } = wait.line ?? {};
+  const isHeld = wasHeld || limit.isLong;
+  // Held waits form a line of their own, so that each of the others comes first, and is told too.
+  const line = { id: isHeld ? `${limit.id} held` : limit.id, since, isHeld };
+  histories.replaceWait({ ...wait, until: Math.min(limit.opensAt, nowMs + RECHECK_MS), line });
+  return isHeld && !wasHeld ? 'held' : 'waiting';
+}

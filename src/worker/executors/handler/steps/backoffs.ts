@@ -1,0 +1,114 @@
+/*
+ * Suppose that a step gets a 503, and its next try is due in a second. A suspension would throw into
+ * the handler's `catch`, so the run waits in its slot. The history decides that, and never the load of
+ * the worker (docs/decisions/steps.md).
+ *
+ *   failed     -> in backoff   its entry has the sum of the step's backoffs
+ *   in backoff -> suspended    that sum is over a minute, or managers note that a limit lasts as long
+ *   in backoff -> due          managers end the wait, and have charged the rate limits
+ *   due        -> running      the worker's own check of those limits passes. The timeout begins anew
+ *
+ * While the run does nothing but wait like this, its timeout rests.
+ */
+import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/history.js';
+import type { Call, StepsHost } from './calls.js';
+import type { NewEntry } from './history.js';
+import { markDelayed } from './limiter-waits.js';
+import type { Replay } from './replay.js';
+
+/** The steps of one run that wait for their next try. */
+export class Backoffs {
+  readonly #host: StepsHost;
+  readonly #replay: Replay;
+  readonly #onAdmitted: () => void;
+  readonly #phases = new Map<Call, 'backoff' | 'checking' | 'admitted'>();
+  /** Without `pacesRetries` the history has no sums, so only the backoffs of this run are known. */
+  readonly #unpaced = new Map<Call, number>();
+  #isResting = false;
+
+  constructor(host: StepsHost, replay: Replay, onAdmitted: () => void) {
+    this.#host = host;
+    this.#replay = replay;
+    this.#onAdmitted = onAdmitted;
+  }
+
+  /** Whether the run waits for the next try of a step, instead of suspending. */
+  get keepsSlot(): boolean {
+    for (const [call, phase] of this.#phases)
+      if (phase !== 'backoff' || this.#isShort(call)) return true;
+    return false;
+  }
+
+  #isShort(call: Call): boolean {
+    const stored = this.#replay.calls.get(call.key);
+    const totalMs = stored?.totalDelay ?? this.#unpaced.get(call) ?? Number.POSITIVE_INFINITY;
+    return totalMs <= MAX_WAIT_IN_SLOT_MS && !stored?.isHeld && !stored?.isPostponed;
+  }
+
+  /** Completes the entry of a failed try. */
+  addTotal(call: Call, entry: Omit<NewEntry, 'name'>): Omit<NewEntry, 'name'> {
+    if (entry.kind !== 'backoff') return entry;
+    const { assignment, clock } = this.#host;
+    const { tries = 0, totalDelay = 0 } = this.#replay.calls.get(call.key) ?? {};
+    const delay = entry.tries === tries ? 0 : (entry.delay ?? 0);
+    if (assignment.pacesRetries)
+      return { ...entry, totalDelay: Math.min(totalDelay + delay, MAX_WAIT_MS) };
+    // Older managers apply limits and holds only to a new attempt, and let no timeout rest.
+    const fits =
+      assignment.rateLimits === undefined &&
+      entry.postpone === undefined &&
+      clock.nowMs() + delay <= this.#host.getTimeoutAt() - assignment.timeout / 2;
+    const totalMs = (this.#unpaced.get(call) ?? 0) + delay;
+    this.#unpaced.set(call, fits ? totalMs : Number.POSITIVE_INFINITY);
+    return entry;
+  }
+
+  /** The history shows this step in a backoff. */
+  add(call: Call): void {
+    this.#phases.set(call, 'backoff');
+    markDelayed(call.answer);
+  }
+
+  /** The step gets no further try. */
+  delete(call: Call): void {
+    this.#phases.delete(call);
+  }
+
+  /** Whether a step that is due may run now. If not, `onAdmitted` follows. */
+  admit(call: Call): boolean {
+    const { assignment, port } = this.#host;
+    if (this.#phases.get(call) === 'backoff' && assignment.pacesRetries && assignment.rateLimits) {
+      this.#phases.set(call, 'checking');
+      const proceed = (): void => {
+        if (this.#phases.has(call)) this.#phases.set(call, 'admitted');
+        this.#onAdmitted();
+      };
+      port.admitRetry().then(proceed, proceed);
+    }
+    return this.#phases.get(call) !== 'checking';
+  }
+
+  /** The body of a step begins. Returns whether the timeout has begun anew for it. */
+  onTry(call: Call): boolean {
+    if (!this.#phases.delete(call) || !this.#host.assignment.pacesRetries) return false;
+    // A step can be postponed for ever, and one that hangs beside it must still time out.
+    if (this.#replay.calls.get(call.key)?.isPostponed) return false;
+    this.#host.restartTimeout();
+    return true;
+  }
+
+  /** The run only waits for a backoff, and has seen `length` entries. */
+  rest(length: number): void {
+    this.#isResting = true;
+    if (this.#host.assignment.pacesRetries) this.#host.pauseTimeout(length);
+    this.#host.onIdleChanged(true);
+  }
+
+  /** The run has something to do. It gets the whole timeout, as it would after a suspension. */
+  wake(): void {
+    if (!this.#isResting) return;
+    this.#isResting = false;
+    if (this.#host.assignment.pacesRetries) this.#host.restartTimeout();
+    this.#host.onIdleChanged(false);
+  }
+}

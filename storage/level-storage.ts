@@ -4,14 +4,7 @@ import { join, resolve } from 'node:path';
 import { Level } from 'level';
 import { isOpenExclusively } from '../system/folder-lock.js';
 import type { ServerId } from '../raft/ids.js';
-import type {
-  Device,
-  DeviceBatch,
-  DeviceRecord,
-  DroppedTail,
-  ScanRange,
-  ReadView,
-} from './device.js';
+import type { Device, DeviceRecord, DroppedTail, ScanRange, ReadView } from './device.js';
 import {
   DATABASE,
   type DataDirectory,
@@ -37,6 +30,11 @@ import { verifyIdentity, type EngineOptions } from './recover.js';
 import { checkCanRebuild } from './repair.js';
 import { type Storage, StorageError } from './storage.js';
 import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
+import { createBatches } from './level-batch.js';
+import { pinAddon } from './addon.js';
+
+// At once, because a deployment may replace the addon's file before a database is opened.
+pinAddon();
 import { type Compactable, Compactor } from './compactor.js';
 
 export interface LevelStorageOptions extends EngineOptions {
@@ -350,28 +348,15 @@ class LevelDevice implements Device {
     return unmarkDamaged(this.#directory);
   }
 
-  batch(): DeviceBatch {
-    const batch = this.#database.batch();
-    const deleted: Buffer[] = [];
-    return {
-      // A chained batch copies both buffers.
-      put: (key, value) => {
-        batch.put(key as Buffer, value as Buffer);
-      },
-      delete: (key) => {
-        batch.del(key as Buffer);
-        deleted.push(Buffer.from(key));
-      },
-      write: (sync) => {
-        let written = batch.write(sync ? SYNCED : UNSYNCED);
-        if (deleted.length > 0)
-          written = written.then(() => {
-            for (const key of deleted) this.compactor.deleted(key);
-          });
-        return sync && this.#onSynced !== null ? written.then(this.#onSynced) : written;
-      },
-    };
-  }
+  readonly batch = createBatches((operations, sync) => {
+    let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
+    const deleted = operations.filter(({ type }) => type === 'del');
+    if (deleted.length > 0)
+      written = written.then(() => {
+        for (const { key } of deleted) this.compactor.deleted(key);
+      });
+    return sync && this.#onSynced !== null ? written.then(this.#onSynced) : written;
+  });
 
   writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
     if (this.#position === null)

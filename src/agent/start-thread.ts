@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { extname, join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
+import { holdAddon } from '../../storage/addon.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { packageRoot } from '../shared/package.js';
 
@@ -21,6 +22,7 @@ export function startManagerThread(options: WorkerOptions): Thread {
         'Install quorate beside the bundle, and leave it external: --external:quorate/agent for ' +
         "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate'] for Next.js",
     );
+  holdAddon();
   const file = `manager-thread${extname(import.meta.filename)}`;
   return new Thread(join(import.meta.dirname, file), options);
 }

@@ -1,0 +1,51 @@
+/**
+ * Collects the operations for the array form of `batch` in `level`, which frees its native copy
+ * with the write. The chained form keeps that copy until a full garbage collection, and V8 does not
+ * know its size (findings/level-chained-batch.sh).
+ */
+import type { DeviceBatch } from './device.js';
+
+export type Operation =
+  | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
+  | { readonly type: 'del'; readonly key: Buffer };
+
+/** Holds most batches. Only the part that was ever used takes memory. */
+const SCRATCH_BYTES = 4 << 20;
+
+/**
+ * Returns a function that begins a batch. `write` must copy the values before it returns, because
+ * the next batch reuses their memory. It may keep the keys.
+ */
+export function createBatches(
+  write: (operations: Operation[], sync: boolean) => Promise<void>,
+): () => DeviceBatch {
+  let spare: Buffer | null = null;
+  return () => {
+    const operations: Operation[] = [];
+    let scratch: Buffer | null = null;
+    let usedBytes = 0;
+    const copy = (value: Uint8Array): Buffer => {
+      if (usedBytes + value.length > SCRATCH_BYTES) return Buffer.from(value);
+      if (scratch === null) {
+        scratch = spare ?? Buffer.allocUnsafeSlow(SCRATCH_BYTES);
+        spare = null;
+      }
+      scratch.set(value, usedBytes);
+      usedBytes += value.length;
+      return scratch.subarray(usedBytes - value.length, usedBytes);
+    };
+    return {
+      put(key, value) {
+        operations.push({ type: 'put', key: Buffer.from(key), value: copy(value) });
+      },
+      delete(key) {
+        operations.push({ type: 'del', key: Buffer.from(key) });
+      },
+      write(sync) {
+        const written = write(operations, sync);
+        spare ??= scratch;
+        return written;
+      },
+    };
+  };
+}

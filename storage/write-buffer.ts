@@ -2,17 +2,19 @@ import { statfsSync } from 'node:fs';
 import type { ServerId } from '../raft/ids.js';
 
 const MIB = 1 << 20;
-const MIN_BUFFER_MIB = 18;
-const MAX_BUFFER_MIB = 32;
+const MIN_BUFFER_MIB = 6;
+const MAX_BUFFER_MIB = 10;
 const LONE_BUFFER_MIB = 8;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 /** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
 
 /**
- * The size of LevelDB's write buffer, from 18 to 32 MiB on a disk of 20 GiB or more. It is large
- * because many log entries are deleted while they are still in it, and no larger because LevelDB
- * holds two in memory. It differs between managers because all write the same records: with equal
+ * The size of LevelDB's write buffer, from 6 to 10 MiB on a disk of 7 GiB or more. A larger one
+ * saves compactions, but LevelDB holds two, and the allocator keeps their memory in each thread
+ * that wrote.
+ *
+ * It differs between managers because all write the same records: with equal
  * buffers all would write and merge tables in the same seconds, and slow down every quorum
  * (docs/decisions/disks.md). A manager that is alone has at most 8 MiB.
  */
@@ -22,7 +24,7 @@ export function writeBufferBytes(
   isAlone = false,
 ): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
-  const scale = Math.min(1, 2 * scaleFor(diskBytes));
+  const scale = Math.min(1, 6 * scaleFor(diskBytes));
   const mib = (MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * scale;
   return Math.round((isAlone ? Math.min(mib, LONE_BUFFER_MIB) : mib) * MIB);
 }

@@ -15,5 +15,7 @@ VOLUME /data
 ENV QUORATE_DATA_DIR=/data/quorate QUORATE_LISTEN=0.0.0.0:7101
 EXPOSE 7101 7201 9464
 USER node
-ENTRYPOINT ["tini", "--", "quorate"]
+# glibc would keep freed memory for each thread: mallopt(3). Only a manager gets this setting, because handlers would inherit it.
+# Unlike sh, bash passes on variables with any name.
+ENTRYPOINT ["tini", "--", "bash", "-c", "[ \"$1\" = manager ] && export MALLOC_ARENA_MAX=${MALLOC_ARENA_MAX:-1}; exec quorate \"$@\"", "bash"]
 CMD ["--help"]

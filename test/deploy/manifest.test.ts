@@ -1,5 +1,6 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
 import { parseAllDocuments } from 'yaml';
@@ -61,4 +62,24 @@ t.test('the compose file is marked for development, and published only on loopba
   const text = read('deploy/container/compose.yaml');
   t.match(text, /^# FOR DEVELOPMENT ONLY/);
   t.same(text.match(/ports:.*/g), ["ports: ['127.0.0.1:7101:7101']"]);
+});
+
+t.test('the image tunes the allocator only for a manager, unless the user has', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-entrypoint-'));
+  t.teardown(() => rmSync(folder, { recursive: true }));
+  writeFileSync(join(folder, 'quorate'), '#!/bin/sh\nprintf %s, "$MALLOC_ARENA_MAX" "$@"', {
+    mode: 0o755,
+  });
+  const entrypoint = /^ENTRYPOINT (.*)/m.exec(read('deploy/container/Dockerfile'))?.[1] as string;
+  const [program, ...args] = JSON.parse(entrypoint).slice(['tini', '--'].length);
+  const run = (command: string, env = {}): string =>
+    execFileSync(program, [...args, command, 'a b'], {
+      env: { PATH: `${folder}:${process.env['PATH']}`, ...env },
+      stdio: ['ignore', 'pipe', 'inherit'],
+      encoding: 'utf8',
+    });
+  t.same(
+    [run('manager'), run('manager', { MALLOC_ARENA_MAX: '4' }), run('worker'), run('agent')],
+    ['1,manager,a b,', '4,manager,a b,', ',worker,a b,', ',agent,a b,'],
+  );
 });

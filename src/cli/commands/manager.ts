@@ -161,6 +161,7 @@ async function serve(
   continueOnOutputError('the manager keeps running', 'own');
   // Loaded after the flags were checked, because it takes time.
   const { openManager } = await import('../../manager/open.js');
+  (await import('../../manager/heap-growth.js')).limitHeapGrowth();
   const json = flags.json === true;
   const service = serviceManager();
   const { stderrLogger } = await import('../../shared/logger.js');

@@ -113,7 +113,7 @@ export class FinishedPack {
     addHashes(header.hashes, task);
     // PERF: trim the buffer of a full pack, which stays in memory until it is written. V8 runs a
     // major collection for each 64 MiB of long-lived buffers.
-    if (this.full) this.#bytes = Buffer.from(this.lines);
+    if (this.full && this.#length < PACK_BYTES) this.#bytes = Buffer.from(this.lines);
   }
 
   /** The slot must hold a task, or be `deleted`. */

@@ -27,6 +27,8 @@ const MAX_UNWRITTEN_RECORDS = 10_000;
  * on its way, and the allocator keeps the memory of the largest one in each thread.
  */
 const MAX_LONE_WRITE_BYTES = 1 << 20;
+/** With peers, finished tasks have a limit of their own, so that payloads keep their larger writes. */
+const MAX_FINISHED_BYTES = 1.5 * (1 << 20);
 /** The limit for the dropped texts that a write has to read back. */
 const MAX_DIRTY_TEXT_BYTES = 8 << 20;
 /** The most of those that it reads at once, for the packs that have changed during its slices. */
@@ -196,6 +198,7 @@ export class StateWriter {
       textBytes > (getTextBudget(state) / 2) * this.#share ||
       state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * this.#share ||
       (this.#configuration.voters.length === 1 && bytes > MAX_LONE_WRITE_BYTES) ||
+      state.finished.addedBytes > MAX_FINISHED_BYTES * this.#share ||
       state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * this.#share ||
       state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * this.#share ||
       unfinished + finished > MAX_DIRTY * this.#share ||

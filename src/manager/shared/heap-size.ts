@@ -36,14 +36,14 @@ export function getOldSpaceBytes(): number {
   return limitBytes - (youngBytes || Math.min(MAX_YOUNG_BYTES, limitBytes / 8));
 }
 
-/** The last value of a V8 flag in bytes, or 0 if it is not given. */
-function getSizeFlag(name: string): number {
-  const flags = [
-    process.env['NODE_OPTIONS'],
-    getEnvironmentData(PROCESS_FLAGS),
-    ...process.execArgv,
-  ]
+/** The flags that the user gave to Node.js, with hyphens in place of underscores. */
+export const getProcessFlags = (): string =>
+  [process.env['NODE_OPTIONS'], getEnvironmentData(PROCESS_FLAGS), ...process.execArgv]
     .join(' ')
     .replaceAll('_', '-');
+
+/** The last value of a V8 flag in bytes, or 0 if it is not given. */
+function getSizeFlag(name: string): number {
+  const flags = getProcessFlags();
   return Number([...flags.matchAll(new RegExp(`-${name}="?(\\d+)`, 'g'))].at(-1)?.[1] ?? 0) * MEBI;
 }

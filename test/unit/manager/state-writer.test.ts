@@ -163,7 +163,7 @@ t.test('a write that is encoded in slices includes the changes made in between',
   t.same(format(changes), format(expected));
 });
 
-t.test('only a lone voter writes as soon as 1 MiB of tasks have finished', async (t) => {
+t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peers', async (t) => {
   const cluster = new Cluster();
   cluster.register('n1');
   cluster.submit('a');
@@ -191,5 +191,5 @@ t.test('only a lone voter writes as soon as 1 MiB of tasks have finished', async
     }
     return writes;
   };
-  t.same([countWrites(1), countWrites(1, 2, 3)], [2, 0]);
+  t.same([countWrites(1), countWrites(1, 2, 3)], [2, 1]);
 });

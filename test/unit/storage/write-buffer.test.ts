@@ -16,24 +16,24 @@ t.test('the managers of a cluster have clearly different write buffer sizes', (t
     const sizes = [0, 1, 2, 3, 4]
       .map((at) => writeBufferBytes(serverId(first + at)))
       .sort((a, b) => a - b);
-    if ((sizes[0] as number) < 18 * MEBI || (sizes[4] as number) > 32 * MEBI)
+    if ((sizes[0] as number) < 6 * MEBI || (sizes[4] as number) > 10 * MEBI)
       t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
     for (let at = 1; at < sizes.length; at += 1)
-      if ((sizes[at] as number) - (sizes[at - 1] as number) < 1.5 * MEBI)
+      if ((sizes[at] as number) - (sizes[at - 1] as number) < 0.5 * MEBI)
         t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
   }
   t.pass('for any five consecutive server ids');
   t.end();
 });
 
-t.test('a disk below 20 GiB has a smaller write buffer, down to a sixteenth', (t) => {
+t.test('a disk below 7 GiB has a smaller write buffer, down to about a fifth', (t) => {
   const share = (diskGiB: number): number =>
     Number(
       (
         writeBufferBytes(serverId(1), diskGiB * 1024 * MEBI) / writeBufferBytes(serverId(1))
       ).toFixed(4),
     );
-  t.same([0.1, 1.25, 10, 20, Number.POSITIVE_INFINITY].map(share), [0.0625, 0.0625, 0.5, 1, 1]);
+  t.same([0.1, 1.25, 5, 7, Number.POSITIVE_INFINITY].map(share), [0.1875, 0.1875, 0.75, 1, 1]);
   t.end();
 });
 

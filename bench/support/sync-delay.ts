@@ -1,11 +1,14 @@
 /** Imitates a disk whose syncs take longer, such as one on a network. Needs Linux and `cc`. */
 import { execFileSync } from 'node:child_process';
+import { chmodSync } from 'node:fs';
 import { join } from 'node:path';
 import { remove, temporary } from './processes.js';
 
 /** Adds `ms` to each sync of the processes that this one starts from now on. */
 export function delaySyncs(ms: number): void {
   const folder = temporary('sync-delay');
+  // PostgreSQL runs as another user.
+  chmodSync(folder, 0o755);
   process.once('exit', () => remove(folder));
   const library = join(folder, 'sync-delay.so');
   const input = [

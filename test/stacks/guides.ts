@@ -130,8 +130,11 @@ export async function checkOutbox(project: Project): Promise<void> {
     control('start', '-o', `-h '' -k ${home}`);
     await psql('-f outbox/outbox.sql -c "create table orders (item text)"');
     await run('node outbox/outbox.test.mjs');
+    await psql('-f outbox/commit-order.sql -c "drop table parcels, saved, accounts"');
+    await run('node outbox/outbox.test.mjs --commit-order');
     void run('node outbox/relay.mjs');
     await order();
+    await psql('-c "drop function outbox_assign_position cascade"');
     control('restart');
     await order();
   } finally {

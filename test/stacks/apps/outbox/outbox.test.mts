@@ -11,6 +11,8 @@ import { type Database, enqueue, relay, type Task } from './outbox.mjs';
 
 const db = new pg.Pool();
 after(() => db.end());
+/** Whether commit-order.sql has been run too. */
+const hasCommitOrder = process.argv.includes('--commit-order');
 
 const range = (length: number) => Array.from({ length }, (_, n) => n);
 const job = (input: unknown, options = {}, name = 'note') =>
@@ -120,7 +122,7 @@ test('a transaction may change its search path after it has enqueued', async (t)
   assert.deepEqual(ran, [1]);
 });
 
-test('a group has the order of the commits, and an open transaction holds up nobody', async (t) => {
+test('a group has the order of its inserts or commits, and an open transaction holds up nobody', async (t) => {
   const { ran, relayAndRun } = await setUp(t);
   const last = await begin(job(4, { group: 'a' }));
   const second = await begin(job(2, { group: 'a' }), job(3, { group: 'a' }));
@@ -129,10 +131,10 @@ test('a group has the order of the commits, and an open transaction holds up nob
   await relayAndRun();
   await last.end();
   await relayAndRun();
-  assert.deepEqual(ran, [1, 2, 3, 4]);
+  assert.deepEqual(ran, hasCommitOrder ? [1, 2, 3, 4] : [2, 3, 1, 4]);
 });
 
-test('a commit does not overtake one that has its position already', async (t) => {
+test('only with the trigger does a commit wait for one that has its position already', async (t) => {
   const { ran, relayAndRun } = await setUp(t);
   const first = await begin(job(1));
   await first.connection.query('set constraints all immediate');
@@ -144,7 +146,7 @@ test('a commit does not overtake one that has its position already', async (t) =
   await relayAndRun();
   await Promise.all([first.end(), second]);
   await relayAndRun();
-  assert.deepEqual(ran, [1, 2]);
+  assert.deepEqual(ran, hasCommitOrder ? [1, 2] : [2, 1]);
 });
 
 test('a full queue keeps its order, and holds up only its own rows and their dependents', async (t) => {
@@ -283,22 +285,26 @@ test('O3: with five writers and two relays that are killed, 500 tasks run once, 
   const worker = new Worker({ managers, token: process.env.QUORATE_WORKER_TOKEN, handlers });
   t.after(() => Promise.all([worker.close(), client.close()]));
   await worker.start();
-  await client.queues.upsert('book', { ordered: true, maxPending: 20 });
+  // Both runs of this file use one cluster, and each must count its own events.
+  const queue = hasCommitOrder ? 'by-commit' : 'by-insert';
+  await client.queues.upsert(queue, { ordered: true, maxPending: 20 });
 
   const ended: unknown[] = [];
   async function readEvents() {
-    const filter = { queue: 'book', since: new Date(0), signal: AbortSignal.timeout(200_000) };
+    const filter = { queue, since: new Date(0), signal: AbortSignal.timeout(200_000) };
     for await (const event of client.events({ ...filter, types: ['task.succeeded'] }))
       if (ended.push(event.id) === 500) return;
   }
   async function write(writer: number) {
     for (const n of range(100).map((each) => each * 5 + writer)) {
-      const { connection, end } = await begin(job(n, { group: `account-${n % 3}` }, 'book'));
+      const task = job(n, { queue, group: `account-${n % 3}` }, 'book');
+      const { connection, end } = await (hasCommitOrder ? begin(task) : begin());
       // The lock on the account's row makes its list the order of the commits.
       await connection.query(
         'insert into accounts values ($1, $2) on conflict (name) do update set tasks = accounts.tasks || $2',
         [n % 3, [n]],
       );
+      if (!hasCommitOrder) await enqueue(connection, task);
       await end();
     }
   }

@@ -47,4 +47,23 @@ export const scenarios: Scenario[] = [
       return runBatch(app);
     },
   },
+  {
+    name: '100 preemptible jobs of a minute ignore their signal, and urgent tasks keep coming',
+    max: { longestSeconds: 610 },
+    under: LOW_PRIORITY,
+    async run({ cluster, client, effect, startWorkers }) {
+      const convert = async (file: number) => {
+        await cluster.sleep('1m');
+        effect(`file ${file}`);
+      };
+      await startWorkers(1, { handlers: { convert, resetPassword() {} } });
+      const options = { priority: -10, preemptible: true };
+      await Promise.all(range(100).map((file) => client.submit('convert', file, options)));
+      for (const _ of range(40)) {
+        await cluster.advance('14s');
+        await client.submit('resetPassword');
+      }
+      await cluster.advance('20m');
+    },
+  },
 ];

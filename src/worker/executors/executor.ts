@@ -135,6 +135,8 @@ export interface ExecutorHooks {
   onStarted?(container?: StartedContainer): void;
   /** Called while an instance cannot start, because another writes to one of its mounts. */
   onWaiting?(reason: string): void;
+  /** Called if a handler outlasts its stop timeout, but may still succeed. */
+  onStuck?(outcome: ExecutionOutcome): void;
   /** Reports the progress: `fraction` from 0 to 1, a short message, and checked JSON `data`. */
   progress(fraction: number | null, message: string | null, data?: unknown): void;
   /** Receives what the attempt writes. */

@@ -8,6 +8,7 @@ import {
   codedFailure,
   type RunningAttempt,
   safeString,
+  toReportedResult,
 } from '../executors/executor.js';
 import type { InstanceStatus } from '../../model/service.js';
 import { type HistoryOptions, RemoteHistory } from './history.js';
@@ -84,6 +85,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
           ...(data !== undefined && { data }),
         });
     },
+    onStuck: ({ result, bytes }) => outbox.stuck(taskId, epoch, toReportedResult(result), bytes),
     output,
     readResults:
       reading === null

@@ -8,6 +8,7 @@ import { createTestCluster, type TestCluster } from '../../../src/testing/index.
 async function play(
   t: Test,
   batch: (context: HandlerContext, cluster: TestCluster) => Promise<unknown>,
+  afterStopTimeout?: (cluster: TestCluster) => Promise<unknown>,
 ) {
   const cluster = await createTestCluster({ handlerWait: 0 });
   t.teardown(() => cluster.close());
@@ -23,7 +24,9 @@ async function play(
   await client.submit('batch', null, { id: 'victim' });
   await cluster.advance('1m');
   await client.submit('urgent', null, { id: 'urgent' });
-  await cluster.advance('5m');
+  await cluster.advance('11s');
+  await afterStopTimeout?.(cluster);
+  await cluster.advance('289s');
   const { finishedAt, submittedAt } = await client.getTask('urgent');
   return {
     victim: await client.getTask('victim'),
@@ -69,6 +72,58 @@ t.test('a victim that finishes without noticing its signal has succeeded', async
   const { victim } = await play(t, (_, cluster) => cluster.sleep('63s'));
   t.match(victim, { preemption: { count: 1 }, attempts: [{ outcome: 'succeeded' }] });
 });
+
+t.test('it has succeeded even after its stop timeout, with all its output', async (t) => {
+  const { victim } = await play(
+    t,
+    async ({ log }, cluster) => {
+      log('begun');
+      await cluster.sleep('2m');
+      log('done');
+      return 7;
+    },
+    async ({ client }) => t.ok((await client.getTask('victim')).stuckAt > 0, 'stuck meanwhile'),
+  );
+  t.match(victim, {
+    stuckAt: 0,
+    result: { value: 7, output: 'begun\ndone\n' },
+    attempts: [{ outcome: 'succeeded' }],
+  });
+});
+
+t.test('a step that outlasts the stop timeout is not repeated', async (t) => {
+  const ran: string[] = [];
+  const { victim, waitedSeconds } = await play(t, async ({ step }, cluster) => {
+    for (const name of ['a', 'b'])
+      await step(name, () => cluster.sleep('2m').then(() => ran.push(name)));
+  });
+  t.same([victim.state, ran, waitedSeconds], ['succeeded', ['a', 'b'], 60]);
+});
+
+t.test('a victim that notices its signal after its stop timeout runs again', async (t) => {
+  const { victim } = await play(t, async (context, cluster) => {
+    await cluster.sleep('2m');
+    return context.signal.aborted ? 'partial' : 'whole';
+  });
+  t.match(victim, {
+    result: { value: 'whole' },
+    attempts: [{ outcome: 'released' }, { outcome: 'succeeded' }],
+  });
+});
+
+for (const [name, outcome, act] of [
+  ['a cancel', 'released', ({ client }: TestCluster) => client.cancel('victim')],
+  ['a shutdown', 'released', ({ workers }: TestCluster) => workers[0]?.close()],
+  ['the loss of its node', 'lost', (cluster: TestCluster) => cluster.loseWorker()],
+] as const)
+  t.test(`${name} ends a victim that has outlasted its stop timeout`, async (t) => {
+    const { victim } = await play(
+      t,
+      (_, cluster) => cluster.sleep('3m'),
+      async (cluster) => act(cluster),
+    );
+    t.equal(victim.attempts[0]?.outcome, outcome);
+  });
 
 t.test('a job is safe while it runs a step with one attempt', async (t) => {
   const { victim, waitedSeconds } = await play(t, async ({ step, signal }, cluster) => {

@@ -444,6 +444,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     else this.#hooks.progress(null, text, toProgressData(value, this.#resources.secrets));
   }
 
+  /** A preempted handler may outlast `graceMs` and succeed, unless another stop follows. */
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     this.#isWorkerClosing ||= isWorkerClosing;
     this.#steps?.stop(reason);
@@ -451,7 +452,11 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     if (this.#stopReason === null) {
       this.#stopReason = reason;
       this.#abort(this.#stoppedError(reason));
-    } else if (this.#timer === null) return;
+    } else if (reason === 'preempted') return;
+    else if (this.#timer === null) {
+      if (this.#stopReason === 'preempted') this.#end(this.#stoppedOutcome());
+      return;
+    }
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       this.#logger.log(
@@ -464,7 +469,11 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
           graceMs,
         },
       );
-      this.#end(this.#stoppedOutcome());
+      this.#timer = null;
+      // Its slot is taken until it returns in any case, so dropping its result would free nothing.
+      if (reason === 'preempted' && !this.#noticedStop)
+        this.#hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.#hooks.output));
+      else this.#end(this.#stoppedOutcome());
     });
   }
 

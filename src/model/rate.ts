@@ -91,6 +91,19 @@ function windowOpensAt({ starts }: RateBucket, { max, per }: RateLimit): Cluster
   return 0;
 }
 
+/** Until when a quota is spent, or null. Starts that are only being paced do not count as that. */
+export function quotaSpentUntil(
+  bucket: RateBucket | null,
+  limit: RateLimit | null,
+  nowMs: ClusterTime,
+): ClusterTime | null {
+  if (limit === null || !bucket?.isCounted) return null;
+  return windowOpensAt(bucket, limit) > nowMs ? rateOpensAt(bucket, limit) : null;
+}
+
+export const SPENT_QUOTA_ADVICE =
+  'A spent quota holds back every priority. With burst: 1 in the rate limit, starts are spread over the whole period, and priorities keep working.';
+
 /**
  * `countedSince` is the time since which the starts under a quota are counted, or null if they are
  * not. For one period after it, earlier starts are unknown, so the pace alone must keep the limit.

@@ -15,7 +15,7 @@ const useOneSlot: Prepare = async (_, options) => ({
 
 /**
  * Another queue wants every slot, for ever: each of its tasks submits a successor. They take about a
- * second at first, and later a part of the elapsed time, so that a day needs only hundreds of them.
+ * second at first, and later up to about an hour, so that a day needs only hundreds of them.
  */
 const addBacklog: Prepare = async ({ cluster, client }, options) => {
   const count = 2 * (options.capacity?.slots ?? DEFAULT_SLOTS);
@@ -23,7 +23,8 @@ const addBacklog: Prepare = async ({ cluster, client }, options) => {
     Array.from({ length: count }, (_, n) => client.submit(BACKLOG_QUEUE, 0.5 + ((n * 0.37) % 1))),
   );
   const work = async (size: number) => {
-    await cluster.sleep(Math.ceil(size * Math.max(1000, (cluster.now() - STARTS_AT) / 3)));
+    const usualMs = Math.min(Math.max(1000, (cluster.now() - STARTS_AT) / 2), 3_600_000);
+    await cluster.sleep(Math.ceil(size * usualMs));
     await client.submit(BACKLOG_QUEUE, size);
   };
   return { ...options, handlers: { ...options.handlers, [BACKLOG_QUEUE]: work } };

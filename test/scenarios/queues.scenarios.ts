@@ -19,6 +19,24 @@ async function crawl({ cluster, client, startWorkers, finish }: Application, bur
   };
 }
 
+async function sendNewsletter(
+  { cluster, client, startWorkers, finish }: Application,
+  burst?: number,
+) {
+  await client.queues.upsert('mail', {
+    rateLimit: { max: 300, per: '1h', ...(burst && { burst }) },
+  });
+  await startWorkers(1, { handlers: { mail() {} } });
+  await Promise.all(range(300).map((to) => client.submit('mail', to)));
+  await cluster.advance('2m');
+  const { id } = await client.submit('mail', 'ann', { priority: 1000 });
+  await finish('1h');
+  const { submittedAt, finishedAt } = await client.getTask(id);
+  return { urgentSeconds: Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) };
+}
+
+const HAS_LIMIT = { rateLimit: 'it has a rate limit of its own' };
+
 /** One task throws, and one of ten minutes meets a deploy and then the loss of its worker. */
 async function interrupt(
   { cluster, client, effect, startWorkers, deploy }: Application,
@@ -57,6 +75,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'ten starts a day, and a report that needs three retries',
     max: { longestSeconds: 20 },
+    under: HAS_LIMIT,
     async run({ cluster, client, startWorkers }) {
       let calls = 0;
       const report = async () => {
@@ -73,12 +92,26 @@ export const scenarios: Scenario[] = [
     name: 'a crawler of twelve pages an hour',
     max: { withinAMinute: 18, longestSeconds: 3640 },
     worse: { before: { withinAMinute: 0 }, why: 'even pacing over an hour now needs burst: 1' },
+    under: HAS_LIMIT,
     run: (app) => crawl(app),
   },
   {
     name: 'a crawler of twelve pages an hour, with burst: 1',
     max: { longestSeconds: 5705 },
+    under: HAS_LIMIT,
     run: (app) => crawl(app, 1),
+  },
+  {
+    name: 'an urgent mail behind a newsletter, with 300 mails an hour',
+    max: { urgentSeconds: 3540, longestSeconds: 3540 },
+    under: HAS_LIMIT,
+    run: (app) => sendNewsletter(app),
+  },
+  {
+    name: 'an urgent mail behind a newsletter, with 300 mails an hour and burst: 1',
+    max: { urgentSeconds: 12, longestSeconds: 3605 },
+    under: HAS_LIMIT,
+    run: (app) => sendNewsletter(app, 1),
   },
   {
     name: 'one attempt and three lost ones, through an error, a deploy and a loss',

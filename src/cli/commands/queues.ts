@@ -9,6 +9,7 @@ import {
   withClient,
 } from '../lib/command.js';
 import { UsageError } from '../lib/exit.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { formatExactDuration } from '../../model/durations.js';
 import {
   formatCount,
@@ -179,6 +180,7 @@ function formatQueue(queue: QueueView): string {
     ['pending', formatEach(queue.pendingReasons)],
     ['oldest due', formatOldest(queue)],
     ['held back by', queue.bottleneck?.detail ?? '-'],
+    ...formatSpentQuota(queue.bottleneck?.quotaSpentUntil),
     ...formatRecent(queue),
     ['groups', formatCount(queue.groups)],
     ...(queue.halted?.listed ?? []).map(({ group, taskId, failed }): [string, string] => [
@@ -195,3 +197,6 @@ function formatQueue(queue: QueueView): string {
     ...formatOptions(QUEUE_ROWS, others, formatTime),
   ]);
 }
+
+const formatSpentQuota = (until: number | undefined): [string, string][] =>
+  until === undefined ? [] : [['quota', `spent until ${formatTime(until)}. ${SPENT_QUOTA_ADVICE}`]];

@@ -28,6 +28,11 @@ const BottleneckSchema = Type.Object(
       'noSuchNode',
     ]),
     detail: Type.String({ description: 'For people, such as "rate limit: 2 a second"' }),
+    quotaSpentUntil: Type.Optional(
+      Type.Number({
+        description: 'With `rateLimit`: all starts of a long period are used until then',
+      }),
+    ),
   },
   {
     description:

@@ -1,8 +1,9 @@
 import { canEverFit } from '../../cluster/state/fit.js';
 import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { summarizeError } from '../../model/error-text.js';
-import { findHold, type Hold } from '../../cluster/state/queues/holds.js';
+import { findHold, findSpentQuota, type Hold } from '../../cluster/state/queues/holds.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
 import type { Scheduler } from '../scheduler.js';
@@ -318,6 +319,9 @@ function pendingSummary(
     );
   const hold = findHold(state, position, nowMs);
   if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
+  const quota = hold?.reason === 'limit' ? findSpentQuota(position, nowMs) : null;
+  if (quota !== null)
+    sentences.push(`The quota of its ${quota.of} is spent until ${time(quota.until)}.`);
   const keeper = hold === null ? scheduler?.findKeeper(task, nowMs) : undefined;
   if (keeper !== undefined)
     sentences.push(`The next start under its limits is kept for task ${keeper.id}.`);
@@ -465,6 +469,8 @@ function advice(
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
   else if (hold?.limit)
     help.push(`Wait, or change ${hold.limit} with quorate queues set ${queue}.`);
+  if (hold?.reason === 'limit' && findSpentQuota(position, nowMs) !== null)
+    help.push(SPENT_QUOTA_ADVICE);
   if (verdicts.length === 0) return [...help, 'Start a worker: quorate worker --managers ...'];
   if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
     return [...help, `Start a worker that has the handler ${run.name}.`];

@@ -94,6 +94,15 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match((await client.queues.get('billing')).settings, { concurrency: 7, rateLimit: null });
   await client.queues.upsert('billing', before);
 
+  await client.queues.upsert('posters', { rateLimit: { max: 1, per: '1h' } });
+  const poster = { path: 'poster.tif', widths: [1], ms: 1 };
+  for (const _ of [1, 2])
+    await client.submit('resizeImage', poster, { queue: 'posters', priority: 1000 });
+  await page.goto(`${demo.address}/queues/posters`);
+  await cause.getByText(/The quota is spent until .*\d.*burst: 1/).waitFor();
+  await client.cancelTasks({ queue: 'posters' });
+  await client.queues.reset('posters');
+
   await client.cluster.pause();
   await page.goto(`${demo.address}/queues`);
   await page.getByRole('button', { name: 'Resume the cluster' }).click();

@@ -1,12 +1,12 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import type { PendingReason } from '../../../model/queue.js';
+import { getGroupLimits, type PendingReason } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { QueueEntry, TaskEntry } from '../entries.js';
 import { findGroupLimit, findHalt, groupOpensAt } from './groups.js';
 import { isPaused } from './paused.js';
 import { delayReason, dueAt } from '../queue.js';
-import { rateOpensAt } from '../../../model/rate.js';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterState } from '../state.js';
 
 /** Why a pending task may not start on any node. */
@@ -64,4 +64,18 @@ export function findQueueHold(
     return hold('limit', 'concurrency');
   const opensAt = rateOpensAt(bucket, settings.rateLimit);
   return opensAt > nowMs ? hold('limit', 'rateLimit', opensAt) : null;
+}
+
+/** The spent quota that holds a pending task back for longest, or null. */
+export function findSpentQuota(
+  { schedulingClass, lane }: TaskEntry,
+  nowMs: ClusterTime,
+): { readonly of: 'queue' | 'group'; readonly until: ClusterTime } | null {
+  const { settings, bucket } = schedulingClass.queueEntry;
+  const ofQueue = quotaSpentUntil(bucket, settings.rateLimit, nowMs);
+  const ofGroup =
+    lane &&
+    quotaSpentUntil(lane.group.bucket, getGroupLimits(settings, lane.group.name).rateLimit, nowMs);
+  if (ofGroup !== null && ofGroup > (ofQueue ?? 0)) return { of: 'group', until: ofGroup };
+  return ofQueue === null ? null : { of: 'queue', until: ofQueue };
 }

@@ -1,5 +1,6 @@
 import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../model/durations.js';
+import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { capitalize, formatDateTime, count, duration, pluralize } from '../../text.js';
@@ -33,7 +34,9 @@ export function Cause({
 }) {
   const { name, bottleneck, backlog, oldestDueAgeMs, settings } = queue;
   if (bottleneck == null && !isFull(queue)) return null;
-  const rate = bottleneck?.code === 'rateLimit' ? settings.rateLimit : null;
+  const spentUntil = bottleneck?.quotaSpentUntil;
+  const rate =
+    bottleneck?.code === 'rateLimit' && spentUntil === undefined ? settings.rateLimit : null;
   return (
     <Section title="Why tasks wait">
       {bottleneck != null && (
@@ -44,6 +47,11 @@ export function Cause({
           {rate !== null &&
             `At this rate the last of them starts in about ${duration((backlog * rate.per) / rate.max)}. `}
           {REMEDIES[bottleneck.code]}{' '}
+          {spentUntil !== undefined &&
+            `The quota is spent until ${formatDateTime(spentUntil)}. ${SPENT_QUOTA_ADVICE} `}
+          {bottleneck.code === 'perGroup' &&
+            isQuota(settings.perGroup.rateLimit) &&
+            `The page of a task says whether its group has spent its quota, and until when. ${SPENT_QUOTA_ADVICE} `}
           {['capacity', 'nodeSlowed'].includes(bottleneck.code) && seesNodes ? (
             <a href={linkTo(['nodes'])}>Show the nodes</a>
           ) : (

@@ -2,7 +2,8 @@ import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import { findQueueHold } from '../../../cluster/state/queues/holds.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
-import { rateOpensAt } from '../../../model/rate.js';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
+import { toWallTime } from '../../../model/dates.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatDuration, formatExactDuration } from '../../../model/durations.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
@@ -31,6 +32,13 @@ export function findBottleneck(
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
   const { concurrency, rateLimit, ordered, perGroup } = settings;
+  const spentUntil = quotaSpentUntil(queue.bucket, rateLimit, nowMs);
+  if (spentUntil !== null)
+    return {
+      code: 'rateLimit',
+      detail: `rate limit: ${formatRate(rateLimit)}, spent for another ${formatDuration(spentUntil - nowMs)}`,
+      quotaSpentUntil: toWallTime(state.clockSegments, spentUntil),
+    };
   if (hold === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
   const { limit, nodeSlowed, noSuchNode } = pendingReasons;

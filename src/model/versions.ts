@@ -78,6 +78,8 @@ export const RULES = {
   servicesIgnoreQuarantine: { since: 2 },
   /** A success counts as a node's recovery, if its attempt began after the node's failures did. */
   successShowsRecovery: { since: 2 },
+  /** A crash quarantines a job only at its second loss in a row (commands/quarantine.ts). */
+  suspectAtSecondLoss: { since: 3 },
   /** A suspended attempt keeps the error that its worker reported. */
   suspensionKeepsError: { since: 2 },
   /** The texts of pending tasks count towards the limit of payloads (state/usage.ts). */

@@ -107,7 +107,7 @@ t.test(
 );
 
 t.test(
-  'a task that kills its worker is identified; the other tasks lose one attempt and then run alone',
+  'a task that kills its worker is identified; the other tasks lose two attempts and then run alone',
   async (t) => {
     const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
     const file = join(temporary(t), 'end');
@@ -127,17 +127,17 @@ t.test(
       maxAttempts: 1000,
       backoff: { delay: 0 },
     });
-    for (const death of ['the first', 'the second']) {
+    for (const death of ['the first', 'the second', 'the third']) {
       t.match(await local.workers.get('w1')?.exited, { signal: 'SIGKILL' }, death);
-      writeFileSync(file, '');
+      if (death === 'the second') writeFileSync(file, '');
       local.startWorker('w1');
     }
     const poison = await waitFor('the poisonous task to be stopped', async () =>
       [await client.getTask('poison')].find(({ state }) => state === 'failed'),
     );
-    t.match(poison, { attempt: 2, result: { error: /^poisonous: / } });
+    t.match(poison, { attempt: 3, result: { error: /^poisonous: / } });
     for (const id of beside)
-      t.match(await client.waitFor(id, { timeout: 90_000 }), { state: 'succeeded', attempt: 2 });
+      t.match(await client.waitFor(id, { timeout: 90_000 }), { state: 'succeeded', attempt: 3 });
   },
 );
 

@@ -298,10 +298,6 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   await startWorker(dbNode);
   await untilServed("after a reboot of the database's node");
   await settle();
-  // The node keeps the kernel's boot id, so its jobs are suspected of a crash. Such a job runs
-  // without other jobs, and would leave free the slots that the next surge must lack.
-  for (const id of jobs)
-    if ((await client.getTask(id)).quarantinedUntil > 0) await client.cancel(id);
   await untilFull();
 
   // The migration goes on only when the leader is dead. It waits before it locks the orders.

@@ -399,7 +399,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/state/queue.ts',
     'if (task.status.quarantinedUntil > nowMs) {',
     'if (task.status.quarantinedUntil < 0) {',
-    unit('after a worker crash its tasks are retried one at a time'),
+    unit('after a second crash its tasks are retried one at a time'),
   ),
   mutant(
     'silence-is-guilt',

@@ -1,14 +1,12 @@
-import t from '../exact-tap.js';
+import type { Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { getBound, type Play, playScenario } from './scenario.js';
 
-/** Declares the test that each figure is within its bound. */
-export function checkPlay(play: Play): void {
-  void t.test(play.name, async (t) => {
-    const figures = await playScenario(packageRoot(), play);
-    for (const name of Object.keys({ ...figures, ...play.max })) {
-      const [value = Number.NaN, max] = [figures[name], getBound(play, name)];
-      t.ok(value >= 0 && value <= max, `${name} is ${value}, and may be ${max}`);
-    }
-  });
+/** Checks that each figure is within its bound. */
+export async function checkPlay(t: Test, play: Play): Promise<void> {
+  const figures = await playScenario(packageRoot(), play);
+  for (const name of Object.keys({ ...figures, ...play.max })) {
+    const [value = Number.NaN, max] = [figures[name], getBound(play, name)];
+    t.ok(value >= 0 && value <= max, `${name} is ${value}, and may be ${max}`);
+  }
 }

@@ -1,4 +1,6 @@
+import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { listUnderLoad, loadScenarios } from './scenario.js';
 
-for (const play of (await loadScenarios()).flatMap(listUnderLoad)) checkPlay(play);
+for (const play of (await loadScenarios()).flatMap(listUnderLoad))
+  t.test(play.name, (t) => checkPlay(t, play));

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Sdk from '../../src/index.js';
 import type * as Testing from '../../src/testing/index.js';
+import type { WorkerIdentity } from '../../src/worker/identity.js';
 import { BACKLOG_QUEUE, type Load, LOADS, STARTS_AT } from './loads.js';
 
 /** Lower is better for each figure. */
@@ -45,6 +46,8 @@ export interface Application {
   startWorkers(count: number, options: WorkerOptions): Promise<void>;
   /** Replaces those workers one by one: starts a new one, and closes an old one as a signal would. */
   deploy(options: WorkerOptions): Promise<void>;
+  /** Starts the oldest of them again, as after a crash: the cluster gets no report from it. */
+  crash(options: WorkerOptions): Promise<void>;
   /** Like `cluster.advance`. Under a load, it then continues until all tasks have ended. */
   finish(duration: number | string): Promise<void>;
 }
@@ -95,7 +98,8 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
     async startWorkers(count, options) {
       for (const _ of range(count)) {
         const prepared = load === undefined ? options : await LOADS[load].prepare(app, options);
-        workers.push(await cluster.startWorker(prepared));
+        const identity = createIdentity(options.nodeId ?? `worker-${cluster.workers.length + 1}`);
+        workers.push(await cluster.startWorker({ ...prepared, identity } as WorkerOptions));
       }
     },
     async deploy(options) {
@@ -103,6 +107,10 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
         await app.startWorkers(1, options);
         await old.close();
       }
+    },
+    async crash(options) {
+      const { nodeId } = workers.shift() as Sdk.Worker;
+      await app.startWorkers(1, { ...options, nodeId });
     },
     async finish(duration) {
       await cluster.advance(duration);
@@ -119,6 +127,19 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
     await cluster.close();
   }
 }
+
+/** As with a data directory, a worker that starts again for a node is known as the same one. */
+const createIdentity = (nodeId: string): WorkerIdentity => ({
+  key: nodeId,
+  nodeId,
+  keysFile: null,
+  logsDir: null,
+  volumesDir: null,
+  rename() {
+    throw new Error(`the worker did not get its node ${nodeId}`);
+  },
+  async release() {},
+});
 
 async function hasUnfinished({ client }: Application): Promise<boolean> {
   for await (const { name, counts } of client.queues.list())

@@ -1,4 +1,5 @@
+import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { loadScenarios } from './scenario.js';
 
-for (const scenario of await loadScenarios()) checkPlay(scenario);
+for (const scenario of await loadScenarios()) t.test(scenario.name, (t) => checkPlay(t, scenario));

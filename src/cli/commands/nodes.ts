@@ -14,6 +14,7 @@ import {
 } from '../lib/command.js';
 import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
 import {
+  formatTime,
   printStderr,
   continueOnOutputError,
   pluralize,
@@ -115,8 +116,13 @@ function drain(): Command {
 }
 
 function formatNodes(nodes: readonly NodeView[]): string {
-  const table = formatNodeTable(nodes, clusterNowMs());
+  const parts = [formatNodeTable(nodes, clusterNowMs())];
+  const quarantine = nodes[0]?.quarantine;
+  if (quarantine !== undefined)
+    parts.push(
+      `A quarantine keeps ${pluralize(quarantine.idleSlots, 'slot')} idle: task ${quarantine.taskId} may have crashed its worker, and must run alone until ${formatTime(quarantine.until)} at the latest.`,
+    );
   const failures = nodes[0]?.lastFailures ?? [];
-  if (failures.length === 0) return table;
-  return `${table}\n\n${formatNodeFailures(failures, clusterNowMs())}`;
+  if (failures.length > 0) parts.push(formatNodeFailures(failures, clusterNowMs()));
+  return parts.join('\n\n');
 }

@@ -1,9 +1,21 @@
+/*
+ * Suppose that a worker runs ten jobs, and its process dies. One of them may have used all memory,
+ * but most crashes have another cause. So suspicion grows with each loss in a row:
+ *
+ *   first loss    the job runs again as usual
+ *   second loss   it is quarantined: for some minutes it runs only on a node without other jobs
+ *   a later one   it fails as poisonous, if the process has certainly ended while it ran alone
+ *
+ * An announced shutdown is no evidence. The only state is the task's `quarantinedUntil`.
+ * Reasons and price: docs/decisions/attempts.md#quarantine.
+ */
 import { changeTask } from '../state/change-task.js';
 import type { TaskEntry, ApplyContext } from '../state/state.js';
 import { abandonAttempt, countLosses, lastAttempt, wasLostBefore } from './tasks.js';
 import type { ClusterTime } from '../../model/time.js';
 import { isJob } from '../../model/kind.js';
 import { mayRunAgain } from '../../model/attempts.js';
+import { hasRule } from '../../model/versions.js';
 
 /** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;
@@ -23,12 +35,9 @@ const POISON_TASK_ERROR =
 export type LossCause = 'restarted' | 'rebooted' | 'replaced' | 'silent' | 'stopping';
 
 /**
- * Ends the attempts of `tasks`, which ran side by side. Any of them may have killed the worker
- * process, for example by using all memory. So each is quarantined, and for some minutes it runs
- * only on nodes without other jobs. If a node fell silent or rebooted, that happens at the second
- * loss in a row. A task is poisonous only if the process has certainly ended while the task ran
- * alone. `outageAt` is a time at which all managers were down. A worker that ended with them was
- * probably ended from outside, as when a single agent is killed, so that proves nothing.
+ * Ends the attempts of `tasks`, which ran side by side. `outageAt` is a time at which all managers
+ * were down. A worker that ended with them was probably ended from outside, as when a single agent
+ * is killed, so that proves nothing.
  */
 export function loseTasks(
   context: ApplyContext,
@@ -49,17 +58,21 @@ export function loseTasks(
   }
   const { nowMs } = context.state;
   const jobs = tasks.filter((task) => isJob(task.options));
-  const suspects = new Set(
-    cause === 'silent' || cause === 'rebooted' ? jobs.filter(wasLostBefore) : jobs,
-  );
+  const isCrash = cause !== 'silent' && cause !== 'rebooted';
+  const excusesFirstCrash = hasRule(context.state, 'suspectAtSecondLoss');
+  const suspects = new Set(isCrash && !excusesFirstCrash ? jobs : jobs.filter(wasLostBefore));
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
   for (const task of tasks) {
     // A task that has finished a step since its last loss has none that counts.
     const isExcused = countLosses(task) === 0 || lastAttempt(task).assignedAt <= outageAt;
-    const isPoison = cause === 'restarted' && task.status.quarantinedUntil > nowMs && !isExcused;
+    const wasQuarantined = task.status.quarantinedUntil > nowMs;
+    const isPoison = cause === 'restarted' && wasQuarantined && !isExcused;
+    // The node is empty now. During a backoff, other jobs would fill it, and outlast the quarantine.
+    const delayMs =
+      excusesFirstCrash && isCrash && suspects.has(task) && !wasQuarantined ? 0 : null;
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
-    abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison);
+    abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison, delayMs);
   }
 }

@@ -386,7 +386,7 @@ export function markStuck(
 /**
  * Ends an attempt whose code may still be running. An exclusive attempt is only taken off its node,
  * so that its lease is not renewed. Its task keeps its unique key, and still counts towards limits,
- * until `expireLease`.
+ * until `expireLease`. For other attempts, `delayMs` replaces the backoff.
  */
 export function abandonAttempt(
   context: ApplyContext,
@@ -394,9 +394,10 @@ export function abandonAttempt(
   outcome: AttemptOutcome,
   reason: string | null,
   nonRetryable = false,
+  delayMs: number | null = null,
 ): void {
   if (!task.options.exclusive) {
-    endAttempt(context, task, outcome, reason, null, nonRetryable);
+    endAttempt(context, task, outcome, reason, null, nonRetryable, delayMs);
     return;
   }
   const { revocation } = task.status;
@@ -485,7 +486,7 @@ export function endAttempt(
     changeTask(context, task, { lostAttempts: task.status.lostAttempts + 1 });
     // Back off after repeated losses, or two workers that keep taking one node from each other
     // would quickly use up the task's budget of lost attempts.
-    retry(context, task, isRepeat ? computeBackoff(task, countLosses(task)) : 0);
+    retry(context, task, delayMs ?? (isRepeat ? computeBackoff(task, countLosses(task)) : 0));
   } else {
     const failures = task.status.attempt - task.status.lostAttempts;
     retry(context, task, delayMs ?? computeBackoff(task, failures));

@@ -136,6 +136,17 @@ export const NodeViewSchema = Type.Object({
       { description: 'The last ten such attempts of any age, newest first. Not in lists' },
     ),
   ),
+  quarantine: Type.Optional(
+    Type.Object(
+      {
+        taskId: Type.String(),
+        running: Type.Boolean({ description: 'false while it waits for the other jobs to end' }),
+        until: Type.Number({ description: 'When its quarantine ends at the latest' }),
+        idleSlots: Type.Number(),
+      },
+      { description: 'A job that must run alone keeps slots of this node idle. Not in lists' },
+    ),
+  ),
   drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
   stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
   restarting: Type.Boolean({ description: 'Whether that shutdown leaves its containers running' }),

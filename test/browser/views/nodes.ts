@@ -68,6 +68,13 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await client.nodes.get(GPU_NODE), { state: 'ready', drainDeadline: 0 });
   await client.cancel(id);
 
+  // The workers of the demo do not crash.
+  const quarantine = { taskId: id, running: true, until: Date.now() + ms, idleSlots: 3 };
+  const json = { ...(await client.nodes.get(GPU_NODE)), quarantine };
+  await page.route(`**/v1/nodes/${GPU_NODE}*`, (route) => route.fulfill({ json }));
+  const notice = page.locator('.node-notice', { hasText: 'A quarantine keeps 3 slots idle' });
+  t.equal(await notice.getByRole('link').getAttribute('href'), `/tasks/${id}`);
+
   const instance = await waitFor('an instance', async () =>
     (await client.services.get('api')).instances.findLast(({ state }) => state === 'healthy'),
   );

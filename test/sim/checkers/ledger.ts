@@ -127,6 +127,8 @@ export class Ledger {
   #epoch = 0;
   #session = 0;
   readonly #diedAt = new WeakMap<Account, number>();
+  /** The losses in a row after which a crash makes a task a suspect. */
+  #suspectAfter = 1;
   #hasServices = false;
   #atMs = 0;
   /** A setClock command has corrected the date. */
@@ -157,6 +159,8 @@ export class Ledger {
 
   #command(command: Command, outcome: Outcome, index: number): void {
     this.dates.command(command, outcome);
+    if (command.type === 'setVersion' && outcome.code === 'ok' && command.number >= 3)
+      this.#suspectAfter = 2;
     this.#hasServices ||= command.type === 'reconcileService';
     switch (command.type) {
       case 'submit': {
@@ -255,7 +259,7 @@ export class Ledger {
           account.nodeId === command.nodeId &&
           !keep.has(`${account.id} ${account.epoch}`) &&
           !(same && account.state === 'assigned');
-        this.#close(gone, 'lost', same ? NEVER : 1);
+        this.#close(gone, 'lost', same ? NEVER : this.#suspectAfter);
         if (command.stopping) this.#stopping.add(command.nodeId);
         else this.#stopping.delete(command.nodeId);
         return;

@@ -120,12 +120,7 @@ t.test(
       outcome: 'lost',
       reason: 'the worker was restarted',
     });
-    t.same(c.place(), {}, 'tasks that ran there are retried alone (quarantine.test.ts)');
-    c.report('d', 'succeeded');
-    for (const id of ['a', 'b', 'c']) {
-      t.same(c.place(), { [id]: 'n' }, 'in the order of submission');
-      c.report(id, 'succeeded');
-    }
+    t.same(c.place(), { a: 'n', b: 'n', c: 'n' }, 'the others run again beside it');
   },
 );
 

@@ -70,6 +70,8 @@ t.test('a paused quarantined task is not retried', async (t) => {
   c.submit('a');
   c.place();
   worker(2);
+  c.place();
+  worker(3);
   c.one(pause('work'), 'ok');
   t.same(c.place(), {});
   c.one(resume('work'), 'ok');

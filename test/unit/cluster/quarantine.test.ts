@@ -5,11 +5,13 @@ import { explain } from '../../../src/scheduler/explain/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, item } from './helpers.js';
 
-/** A node with four slots whose worker crashed while running these tasks, and has restarted. */
+/** A node with four slots whose worker crashed twice while running these tasks, and has restarted. */
 function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
   const c = new Cluster();
   dies(c);
   for (const id of ids) c.submit(id, { backoff: { delay: 0 }, maxAttempts: 4 });
+  c.place();
+  dies(c);
   c.place();
   for (const id of ids) c.report(id, 'running');
   c.wait(ranMs);
@@ -31,15 +33,42 @@ const goesSilent = (c: Cluster, id = 'n') =>
   );
 const why = (c: Cluster, id: string) => explain(c.state, c.task(id), { scheduler: c.scheduler });
 
+t.test('one crash quarantines nothing, and a second one fails nothing', async (t) => {
+  const c = new Cluster();
+  dies(c);
+  for (const id of ['a', 'b']) c.submit(id);
+  c.place();
+  dies(c);
+  c.submit('new');
+  t.same(c.place(), { a: 'n', b: 'n', new: 'n' });
+  c.report('b', 'succeeded');
+  dies(c);
+  t.match(c.task('a').status, { state: 'pending', quarantinedUntil: c.at + 60_000 });
+  t.match(c.task('new').status, { state: 'pending', quarantinedUntil: 0 });
+});
+
+t.test('a poisonous task fails at its third crash, despite a backoff and a backlog', async (t) => {
+  const c = new Cluster();
+  dies(c);
+  c.submit('poison', { backoff: { delay: 600_000, maxDelay: 600_000 } });
+  for (let n = 0; n < 10; n++) c.submit(`long-${n}`);
+  for (const jobs of [4, 4, 1]) {
+    t.equal(Object.keys(c.place()).length, jobs);
+    dies(c);
+  }
+  t.match(c.task('poison').status.result, { error: /^poisonous: / });
+  t.equal(c.task('long-0').status.lostAttempts, 2);
+});
+
 t.test(
-  'after a worker crash its tasks are retried one at a time, and one that crashes the worker alone fails',
+  'after a second crash its tasks are retried one at a time, and one that crashes the worker alone fails',
   async (t) => {
     const c = afterDeath(['a', 'poison', 'b']);
     c.submit('new', { priority: 1000 });
     t.match(c.task('a').status, {
       state: 'pending',
-      attempt: 1,
-      attempts: [{ outcome: 'lost', reason: 'the worker was restarted' }],
+      attempt: 2,
+      attempts: [{ outcome: 'lost' }, { outcome: 'lost', reason: 'the worker was restarted' }],
     });
 
     t.same(c.place(), { a: 'n' }, 'alone, and before any new task');
@@ -57,15 +86,19 @@ t.test(
     dies(c);
     t.match(c.task('poison').status, {
       state: 'failed',
-      attempt: 2,
+      attempt: 3,
       result: { error: /^poisonous: / },
-      attempts: [{ outcome: 'lost' }, { outcome: 'lost', reason: /^poisonous: / }],
+      attempts: [
+        { outcome: 'lost' },
+        { outcome: 'lost' },
+        { outcome: 'lost', reason: /^poisonous: / },
+      ],
     });
     t.match(why(c, 'poison').summary, /poisonous/);
 
     t.same(c.place(), { b: 'n' });
     c.report('b', 'succeeded');
-    t.match(c.task('b').status, { attempt: 2, quarantinedUntil: 0 });
+    t.match(c.task('b').status, { attempt: 3, quarantinedUntil: 0 });
     t.same(c.place(), { new: 'n' });
   },
 );
@@ -101,7 +134,7 @@ t.test(
     dies(alone);
     t.match(
       alone.task('a').status,
-      { state: 'pending', attempt: 2 },
+      { state: 'pending', attempt: 3 },
       'one silent node does not convict a task, even if it ran alone',
     );
     t.same(alone.place(), { a: 'n' }, 'but it is not cleared: still one at a time');
@@ -115,7 +148,7 @@ t.test('takeovers of its node by another worker never make a task poisonous', as
   t.match(c.task('a').status, { state: 'pending', result: null });
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'without' });
-  t.match(c.task('a').status, { state: 'pending', attempt: 3 });
+  t.match(c.task('a').status, { state: 'pending', attempt: 4 });
 });
 
 t.test('reboots never make a task poisonous, but a crash within one boot does', async (t) => {
@@ -241,6 +274,8 @@ t.test('a task that excludes the only empty node does not keep others from it', 
   goesSilent(c, 'other');
   c.submit('c', options);
   t.same(c.place(), { a: 'n', b: 'n', c: 'n' });
+  dies(c);
+  c.place();
   for (const id of ['a', 'b', 'c']) c.report(id, 'running');
   c.wait(1000);
   dies(c);

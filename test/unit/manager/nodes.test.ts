@@ -378,7 +378,7 @@ t.test(
 
 for (const [losses, endsManager] of [
   [11, true],
-  [2, false],
+  [3, false],
 ] as const)
   t.test(
     `a task is ${endsManager ? 'only lost' : 'poisonous'} at loss ${losses} if the only manager ${endsManager ? 'ends with' : 'outlives'} its worker`,

@@ -80,10 +80,6 @@ for (const [kind, definition] of Object.entries(KINDS))
       await c.elapse(200);
       await c.settle('s');
       t.ok(c.startTimes.length > before, name);
-      // The jobs of the restarted worker run one at a time until their quarantine ends.
-      const ends = Array.from(c.state.tasks.values(), ({ status }) => status.quarantinedUntil);
-      const quarantineMs = Math.max(...ends) - c.state.nowMs;
-      if (quarantineMs > 0) await c.elapse(quarantineMs + 1500);
       t.equal(listJobs(c).length, SLOTS - 1, name);
     }
   });

@@ -21,31 +21,75 @@ async function open(zones: string[]): Promise<ServiceCluster> {
   return c;
 }
 
-async function crashWorker(c: ServiceCluster): Promise<void> {
+async function crashWorker(c: ServiceCluster, incarnation = 'i2'): Promise<void> {
   c.workers.get('w1')?.attempts.clear();
-  await c.join('w1', 'a', 10, { incarnation: 'i2' });
+  await c.join('w1', 'a', 10, { incarnation });
   await c.elapse(500);
 }
 
-t.test('they run again at once, one at a time, and delay no replica', async (t) => {
-  for (const zones of [['a'], ['a', 'b']]) {
-    const c = await open(zones);
-    const [first, second] = listJobs(c, 'w1') as [string, string];
-    for (const id of listJobs(c, 'w2')) await c.crash(id, 0);
+t.test('after one crash they run side by side, but not before cluster version 3', async (t) => {
+  for (const [number, jobs] of [
+    [2, 1],
+    [3, 2],
+  ] as const) {
+    const c = await open(['a']);
+    await c.setVersion({ ...FIRST_VERSION, number });
     await crashWorker(c);
-    t.same([listJobs(c, 'w1'), listJobs(c, 'w2')], [[first], []], 'the other replica is spared');
-    await c.settle('s', 5000);
-    await c.apply('new', { ...SERVICE, mode: 'global' });
-    await c.settle('new', 5000);
-    await c.call('submitTask', { body: { id: 'job-later', run: RUN } });
-    await c.crash(first, 0);
-    await c.elapse(200);
-    t.same(listJobs(c, 'w1'), [second]);
-    await c.crash(second, 0);
-    await c.elapse(200);
-    t.same([...listJobs(c, 'w1'), ...listJobs(c, 'w2')], ['job-later']);
+    t.equal(listJobs(c, 'w1').length, jobs);
   }
 });
+
+t.test('the view of a node says that a quarantine keeps its slots idle', async (t) => {
+  const c = await open(['a']);
+  const read = async (id: string) => (await c.call('getNode', { params: { id } })).quarantine;
+  await crashWorker(c);
+  t.equal(await read('w1'), undefined);
+  await crashWorker(c, 'i3');
+  await c.settle('s', 5000);
+  const { quarantinedUntil } = await c.call('getTask', { params: { id: 'job-0' } });
+  t.same(await read('w1'), {
+    taskId: 'job-0',
+    running: true,
+    until: quarantinedUntil,
+    idleSlots: 8,
+  });
+
+  await c.call('pause', { body: { queue: 'work' } });
+  await c.crash('job-0', 0);
+  await c.call('submitTask', { body: { id: 'job-other', run: RUN, queue: 'other' } });
+  await c.elapse(200);
+  t.equal(await read('w1'), undefined);
+  await c.call('resume', { body: { queue: 'work' } });
+  await c.elapse(200);
+  t.match(await read('w1'), { taskId: 'job-1', running: false });
+});
+
+t.test(
+  'after two crashes they run again at once, one at a time, and delay no replica',
+  async (t) => {
+    for (const zones of [['a'], ['a', 'b']]) {
+      const c = await open(zones);
+      const [first, second] = listJobs(c, 'w1') as [string, string];
+      for (const id of listJobs(c, 'w2')) await c.crash(id, 0);
+      // Otherwise the first crash would move a job to the other node.
+      if (zones.length > 1) await c.join('w2', 'b', 1);
+      await crashWorker(c);
+      if (zones.length > 1) await c.join('w2', 'b');
+      await crashWorker(c, 'i3');
+      t.same([listJobs(c, 'w1'), listJobs(c, 'w2')], [[first], []], 'the other replica is spared');
+      await c.settle('s', 5000);
+      await c.apply('new', { ...SERVICE, mode: 'global' });
+      await c.settle('new', 5000);
+      await c.call('submitTask', { body: { id: 'job-later', run: RUN } });
+      await c.crash(first, 0);
+      await c.elapse(200);
+      t.same(listJobs(c, 'w1'), [second]);
+      await c.crash(second, 0);
+      await c.elapse(200);
+      t.same([...listJobs(c, 'w1'), ...listJobs(c, 'w2')], ['job-later']);
+    }
+  },
+);
 
 t.test('before cluster version 2, they wait for the end of their quarantine', async (t) => {
   const c = await open(['a']);

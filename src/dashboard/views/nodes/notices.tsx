@@ -1,6 +1,7 @@
 import type { ComponentChildren } from 'preact';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { Ago } from '../../components/common.js';
+import { linkTo } from '../../router.js';
 import { clusterNow, duration, pluralize } from '../../text.js';
 
 const Notice = ({
@@ -49,6 +50,7 @@ export function Notices({ node }: { readonly node: NodeView }) {
           </p>
         </Notice>
       )}
+      {node.quarantine && <Quarantine {...node.quarantine} />}
       {node.paused && (
         <Notice level="warn" title="Its worker is paused.">
           It gets no new tasks until its own process resumes it.
@@ -84,6 +86,14 @@ const Rates = ({ rates }: { readonly rates: NonNullable<NodeView['failureRates']
       </li>
     ))}
   </ul>
+);
+
+const Quarantine = ({ taskId, running, until, idleSlots }: NonNullable<NodeView['quarantine']>) => (
+  <Notice level="warn" title={`A quarantine keeps ${pluralize(idleSlots, 'slot')} idle.`}>
+    Task <a href={linkTo(['tasks', taskId])}>{taskId}</a> may have crashed its worker, so it{' '}
+    {running ? 'runs here alone' : 'will run here alone when the other jobs have ended'}. Its
+    quarantine ends in {duration(Math.max(0, until - clusterNow()))} at the latest.
+  </Notice>
 );
 
 function Draining({ node: { tasks, drainDeadline, stopping } }: { readonly node: NodeView }) {

@@ -6,6 +6,7 @@ import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
+import { listHeldRoom } from '../../../scheduler/room/held-room.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
@@ -84,7 +85,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
       const lastFailures = replica.leadership?.nodeFailures
         .last(node.id)
         .map((each) => ({ ...each, at: toWallTime(replica.state.clockSegments, each.at) }));
-      return { ...toView(node), ...(lastFailures && { lastFailures }) };
+      const quarantine = findQuarantine(replica, node);
+      return {
+        ...toView(node),
+        ...(lastFailures && { lastFailures }),
+        ...(quarantine && { quarantine }),
+      };
     },
 
     drainNode: ({ params, query }, { caller }) =>
@@ -114,4 +120,24 @@ function listFailureRates(
       lastFailedAt: toWallTime(state.clockSegments, rate.lastFailedAt),
       lastError: leadership?.nodeFailures.lastError(rate) ?? null,
     }));
+}
+
+/** Only the leader knows of a node that is being emptied. */
+function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeView['quarantine'] {
+  const nowMs = leadership?.time.nowMs() ?? state.nowMs;
+  const idleSlots = node.capacity.slots - node.used.slots;
+  if (idleSlots <= 0) return undefined;
+  for (const held of listHeldRoom(
+    node,
+    leadership?.placement.scheduler.reservations ?? null,
+    nowMs,
+  )) {
+    if (held.reason !== 'runsAlone' && held.reason !== 'quarantine') continue;
+    const taskId = held.holder.id;
+    const endsAt = state.tasks.get(taskId)?.status.quarantinedUntil ?? 0;
+    if (endsAt <= nowMs) continue;
+    const until = toWallTime(state.clockSegments, endsAt);
+    return { taskId, running: held.reason === 'runsAlone', until, idleSlots };
+  }
+  return undefined;
 }

@@ -1,5 +1,6 @@
 import type { InstanceTemplate, Service } from './service.js';
 import { volumesOf } from './volume.js';
+import { listTmpfsTargets } from './options/engine.js';
 
 export const MAX_IMAGE_VOLUMES = 8;
 export const MAX_IMAGE_VOLUME_CHARS = 128;
@@ -35,8 +36,11 @@ export function listUnkeptPaths({ versions }: Service, template: InstanceTemplat
       withoutTag(other.run.image) === withoutTag(run.image),
   );
   const targets = listTargets(template).map(trimPath);
+  const temporary = listTmpfsTargets(run);
   return (known?.imageVolumes ?? []).filter(
-    (path) => !targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`)),
+    (path) =>
+      !temporary.includes(path) &&
+      !targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`)),
   );
 }
 

@@ -557,6 +557,8 @@ export interface Capabilities {
   readonly concurrency?: { readonly [handler: string]: number };
   /** Workers with the same variant probably accept the same tasks. */
   readonly variant?: string;
+  /** The names of its features (features.ts). Absent means none. */
+  readonly features?: readonly string[];
   /** What tasks may use there. A missing list allows anything. */
   readonly allows?: {
     /** Static ports below 1024. */
@@ -567,6 +569,8 @@ export interface Capabilities {
     readonly users?: readonly string[];
     /** The highest value of each resource limit of containers. */
     readonly ulimits?: { readonly [name: string]: number };
+    /** Its grants (options/engine.ts). Unlike the other lists, a missing one allows nothing. */
+    readonly grants?: readonly string[];
   };
 }
 

@@ -116,6 +116,8 @@ export interface InstanceOptions
    * them at its bind address, which may be public.
    */
   readonly allPorts?: readonly Port[];
+  /** Whether an update may stop an instance before its replacement is healthy. Default: false. */
+  readonly stopsFirst?: boolean;
   /** The services that must stop after it. Default: none. */
   readonly dependsOn?: readonly string[];
   /** The static ports of all services, which the worker must not pick for it. Default: none. */

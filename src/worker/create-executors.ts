@@ -9,7 +9,7 @@ import type { Logger } from '../shared/logger.js';
 import type { Executors } from './task/launch.js';
 import { findDockerSocket } from './executors/docker/client.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
-import { ALLOW_ALL } from './executors/docker/policy.js';
+import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
 import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
 import type { Devices } from './resources/devices.js';
 import { createExecExecutor } from './executors/exec/exec.js';
@@ -20,6 +20,7 @@ import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
 import { type CreatedHandlers, createHandlers } from './create-handlers.js';
 import { findOwnInstance } from './own-instance.js';
 import { parseDurationOption, type WorkerOptions } from './options.js';
+import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {
@@ -56,6 +57,7 @@ export function createExecutors(
   const { maxProcesses } = options;
   if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
+  toPolicy(options.containers);
   if (options.exec) rejectOnWindows('exec', 'programs');
   if (options.containers) rejectOnWindows('containers', 'containers');
   const runsPrograms =
@@ -123,17 +125,23 @@ function resolveExecUser(
   return user;
 }
 
+/** Throws RangeError for an invalid grant. */
+function toPolicy(containers: WorkerOptions['containers']): ContainerPolicy {
+  if (typeof containers !== 'object') return ALLOW_ALL;
+  const grants = (containers.grants ?? []).map((text) => {
+    const grant = parseGrant(text);
+    if (grant === null) throw new RangeError(`containers.grants: ${GRANT_ADVICE}, got ${text}`);
+    return grant;
+  });
+  return { ...containers, grants };
+}
+
 /** What the worker allows, so that the managers place no instance that it would refuse. */
 export function listAllowed({
   containers,
   allowPorts = [],
 }: WorkerOptions): NonNullable<Capabilities['allows']> {
-  const {
-    mounts,
-    networks,
-    users,
-    ulimits = {},
-  } = typeof containers === 'object' ? containers : ALLOW_ALL;
+  const { mounts, networks, users, ulimits = {}, grants = [] } = toPolicy(containers);
   const toPaths = (path: string) => [
     resolve(path),
     existsSync(path) ? realpathSync(path) : resolve(path),
@@ -144,6 +152,7 @@ export function listAllowed({
     ...(networks && { networks }),
     ...(users && { users }),
     ...(ulimits && { ulimits }),
+    ...(grants.length > 0 && { grants }),
   };
 }
 
@@ -165,6 +174,6 @@ export function createContainerExecutor(
     socket,
     imageRetentionMs: parseDurationOption('imageRetention', options.imageRetention ?? '1h'),
     limits,
-    policy: containers === true ? ALLOW_ALL : containers,
+    policy: toPolicy(containers),
   });
 }

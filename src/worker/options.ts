@@ -75,7 +75,7 @@ export interface WorkerOptions {
   readonly execUser?: string;
   /** The limit on processes and threads per program (with cgroups) or container. Default: 4096. */
   readonly maxProcesses?: number;
-  /** Whether tasks may run containers, or a policy. Default: as for `exec`, unrestricted. */
+  /** Whether tasks may run containers, or a policy. Default: as for `exec`, with all but grants. */
   readonly containers?: boolean | ContainerPolicy;
   /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;

@@ -203,6 +203,41 @@ async function checkApplication(t: Test): Promise<void> {
     ]);
     await t.rejects(client.applications.delete('shob'), { code: 'applicationNotFound' });
   });
+
+  await t.test('nginx reaches two replicas after each deploy, and a crash', async () => {
+    const script = `${listen(8000)} while ($c = $s->accept) { while (<$c>) { last if /^\\r$/ }
+      print $c "HTTP/1.0 200 OK\\r\\n\\r\\n$ENV{RELEASE} $ENV{HOSTNAME}"; close $c }`;
+    const healthCheck = {
+      tcp: true,
+      port: 8000,
+      interval: '200ms',
+      failureThreshold: 100,
+    } as const;
+    const deploy = async (RELEASE: string, others: object): Promise<void> => {
+      const app = {
+        ...CONTAINER,
+        command: [...PERL, script],
+        env: { RELEASE },
+        replicas: 2,
+        healthCheck,
+      };
+      await client.apply({ name: 'shop', singleNode: true, services: { app, ...others } });
+      for (const name of ['app', ...Object.keys(others)]) await settle(name);
+    };
+    const untilBothServe = (release: string) => {
+      const answers = new Set<string>();
+      const look = async () =>
+        [...answers.add(await request())].filter((each) => each.startsWith(release)).length > 1;
+      return waitFor('both replicas', look, () => [...answers].join());
+    };
+    await deploy('one', {});
+    for (const release of ['one', 'two', 'three']) {
+      await deploy(release, { nginx });
+      await untilBothServe(release);
+    }
+    engine.docker('kill', await findContainer('app'));
+    await untilBothServe('three');
+  });
 }
 
 const missing = PrivateEngine.missing() ?? (existsSync(NGINX) ? null : 'nginx is not installed');

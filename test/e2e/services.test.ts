@@ -274,7 +274,12 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   const handlers = join(folder, 'handlers.mjs');
   writeFileSync(
     handlers,
-    'export default { wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref()) }',
+    `import { execFile } from 'node:child_process';
+    import { promisify } from 'node:util';
+    export default {
+      wait: (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref()),
+      spawn: () => promisify(execFile)('sleep', ['12']),
+    }`,
   );
   const recipe = BLOCKS.find(({ text }) => text.includes('[quorate, worker'))?.text as string;
   writeFileSync(
@@ -288,6 +293,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   t.match(await cluster.cli('apply', join(folder, 'workers.yaml')), { code: 0 });
   const submit = (id: string, input: number) =>
     client.submit({ id, run: { type: 'handler', name: 'wait', input }, maxAttempts: 2 });
+  await client.submit({ id: 'child', run: { type: 'handler', name: 'spawn' } });
   await submit('short', 12_000);
   await submit('long', 3_600_000);
   await waitFor('the jobs', async () => (await client.getTask('long')).state === 'running');
@@ -297,6 +303,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
 
   t.match(await cluster.cli('services', 'restart', 'mailer'), { code: 0 });
   t.match(await client.waitFor('short'), { attempts: [{ outcome: 'succeeded' }] });
+  t.match(await client.waitFor('child'), { attempts: [{ outcome: 'succeeded' }] });
   await waitFor('its next attempt', async () => (await client.getTask('long')).attempts.length > 1);
   t.match(await client.getTask('long'), { attempts: [{ outcome: 'released' }, { outcome: null }] });
   t.match(await client.nodes.list(), [

@@ -113,9 +113,9 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   fs.truncateSync(at('w2', 'db', 'data', 'log'), 3);
   await start('w2');
   await t.rejects(client.volumes.move('db', 'w2'), { message: /is incomplete/ });
-  await stop('w2', 'SIGINT');
+  // The worker's own next look comes too late for this.
   spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]);
-  await start('w2');
+  await client.volumes.move('db', 'w2');
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
   await untilLog('w2', 'start stop start stop start');
 

@@ -131,6 +131,8 @@ export const PARTS: readonly Part[] = [
   onPodman('podman', ['containers', 'instances', 'images']),
   onPodman('podman-more', [
     'contract',
+    'engine-options',
+    'stopped-containers',
     'exclusive',
     'exec',
     'service-config',

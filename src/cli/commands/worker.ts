@@ -38,6 +38,8 @@ import {
   parseSizeBytes,
 } from '../lib/parse.js';
 import { nameOf } from '../../protocol/flag-names.js';
+import { GRANT_ADVICE, parseGrant } from '../../model/options/engine.js';
+import { claimDescendants } from '../../worker/executors/exec/stop-scope.js';
 
 export interface Flags extends ServiceFlags {
   managers: string;
@@ -62,6 +64,7 @@ export interface Flags extends ServiceFlags {
   allowUser?: string[];
   allowNetwork?: string[];
   allowUlimit?: string[];
+  grant?: string[];
   allowPort?: string[];
   allowServiceExec?: boolean;
   execUser?: string;
@@ -171,6 +174,11 @@ export function createCommand(): Command {
     .option(
       '--allow-ulimit <name=max>',
       'how high containers may set one of their ulimits: nofile=65535, or memlock=-1 for unlimited; may be repeated',
+      collect,
+    )
+    .option(
+      '--grant <grant>',
+      'what else containers may have: cap=NET_ADMIN, device=/dev/fuse, sysctl=NAME, group=GROUP, label=NAME, label=PREFIX* or privileged. Some give root here: see SECURITY.md; may be repeated',
       collect,
     )
     .option(
@@ -362,7 +370,7 @@ function parseAllowFlags(
   const name = (flag: string): string => nameOf(flags, flag);
   // A worker that is an instance itself would take other instances along when it is replaced.
   const { allow = findOwnInstance() === null && !isWindows ? undefined : ['handlers'] } = flags;
-  const { allowMount, allowUser, allowNetwork, allowUlimit } = flags;
+  const { allowMount, allowUser, allowNetwork, allowUlimit, grant: grants } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
     throw invalidConfig(`${name('--allow')} ${unknown}: expected one of ${KINDS.join(', ')}`);
@@ -376,6 +384,7 @@ function parseAllowFlags(
     '--allow-user': allowUser,
     '--allow-network': allowNetwork,
     '--allow-ulimit': allowUlimit,
+    '--grant': grants,
   }))
     if (provided !== undefined && !containers)
       throw invalidConfig(`${name(flag)} is for containers: it goes with --allow container`);
@@ -390,6 +399,9 @@ function parseAllowFlags(
     throw invalidConfig(
       `${name('--allow-user')} ${invalidUser}: expected a user such as 1000, 1000:1000 or www-data`,
     );
+  const invalidGrant = grants?.find((grant) => parseGrant(grant) === null);
+  if (invalidGrant !== undefined)
+    throw invalidConfig(`${name('--grant')} ${invalidGrant}: ${GRANT_ADVICE}`);
   const otherwise = local ? null : [];
   const rules = {
     mounts: allowMount ?? otherwise,
@@ -399,6 +411,7 @@ function parseAllowFlags(
       allowUlimit === undefined && local
         ? null
         : parseUlimits(allowUlimit ?? [], name('--allow-ulimit')),
+    ...(grants && { grants }),
   };
   const allowPorts =
     flags.allowPort?.map((port) => parseInteger(port, name('--allow-port'), 1, 1023)) ?? otherwise;
@@ -461,6 +474,8 @@ async function serve(
   // Loaded after the flags were checked, because it takes time.
   const { Worker } = await import('../../worker/index.js');
   const handlers = await loadHandlerFiles(files, flags);
+  // After the handlers have loaded, which may set `process.title`.
+  if (findOwnInstance() !== null) claimDescendants();
   const { stderrLogger } = await import('../../shared/logger.js');
   const logger = stderrLogger(flags.logLevel, { node });
   const worker = new Worker({ ...options, ...handlers, logger });

@@ -12,7 +12,6 @@ import {
   type Resources,
   type SharedOptions,
   type Task,
-  type WorkflowRun,
 } from '../../model/model.js';
 import type { WaitTimes } from './queues/wait-times.js';
 import type {
@@ -22,6 +21,7 @@ import type {
   QueueSettings,
   RateBucket,
 } from '../../model/queue.js';
+import type { RunKind } from '../../model/features.js';
 
 /** Where a task waits. */
 interface Position {
@@ -299,13 +299,6 @@ export interface Lane extends TurnRank {
   /** Its index in `openLanes`, or -1. */
   heapIndex: number;
 }
-
-/** The part of a task's `run` that matters for placement. */
-export type RunKind =
-  | WorkflowRun
-  | { readonly type: 'exec' }
-  | { readonly type: 'container' }
-  | { readonly type: 'handler'; readonly name: string };
 
 /** What a task needs of its node. Every TaskSpec is one. */
 export interface Requirements {

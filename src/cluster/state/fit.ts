@@ -1,5 +1,5 @@
 import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
-import type { RunKind, Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
+import type { Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
@@ -15,6 +15,8 @@ import { findOutOfScope } from '../../model/scope.js';
 import type { VolumeUse } from '../../model/volume.js';
 import { type ClusterVersion, hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
+import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
+import { findMissingGrantFlags } from '../../model/options/engine.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 
@@ -198,6 +200,21 @@ function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   }
 }
 
+/** The first feature that the task needs and the worker's release lacks, or null. */
+export function findMissingFeature(
+  { capabilities }: NodeEntry,
+  task: Requirements,
+): Feature | null {
+  for (const each of listFeatures(task)) if (!capabilities?.features?.includes(each)) return each;
+  return null;
+}
+
+/** The flags `--grant` that the worker lacks for a container, or null. */
+export function findMissingGrants({ capabilities }: NodeEntry, run: RunKind): string | null {
+  const needed = findGrants(run);
+  return needed && findMissingGrantFlags(needed, capabilities?.allows?.grants);
+}
+
 function lacksDevices(
   node: NodeEntry,
   { options: { devices } }: Requirements,
@@ -320,6 +337,16 @@ export const NODE_CHECKS = [
     fails: ({ queues }, needed) => findOutOfScope(queues, needed) !== null,
   },
   { code: 'capabilityMissing', kind: 'spec', fails: (node, { run }) => !hasCapability(node, run) },
+  {
+    code: 'featureMissing',
+    kind: 'spec',
+    fails: (node, task) => findMissingFeature(node, task) !== null,
+  },
+  {
+    code: 'grantMissing',
+    kind: 'spec',
+    fails: (node, { run }) => findMissingGrants(node, run) !== null,
+  },
   {
     code: 'otherNode',
     kind: 'spec',

@@ -1,5 +1,4 @@
 import type {
-  RunKind,
   PriorityQueue,
   Requirements,
   Queues,
@@ -10,13 +9,7 @@ import type {
   Lane,
   QueueEntry,
 } from './entries.js';
-import {
-  PLACEMENT_OPTIONS,
-  type PlacementOptions,
-  placeOf,
-  type Task,
-  WORKFLOW_RUN,
-} from '../../model/model.js';
+import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { countDue, ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
@@ -25,6 +18,7 @@ import { classBytes } from './sizes.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { StickyMap } from './sticky-map.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
+import { findGrants, type RunKind, toRunKind } from '../../model/features.js';
 
 export const olderFirst = (a: Task, b: Task): boolean =>
   (placeOf(a) - placeOf(b) || a.queuedSeq - b.queuedSeq) < 0;
@@ -106,16 +100,16 @@ export const createQueues = (): Queues => ({
 export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
   active.size > 0 || quarantined.first !== undefined;
 
-const KINDS = {
-  exec: { type: 'exec' },
-  container: { type: 'container' },
-  workflow: WORKFLOW_RUN,
-} as const;
-const PREFIXES = { exec: '', container: '#', workflow: '' } as const;
-const formatKind = (run: RunKind): string =>
-  run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type];
-export const sameKind = (a: RunKind, b: RunKind): boolean =>
-  a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
+function formatKind(run: RunKind): string {
+  if (run.type === 'handler') return `@${run.name}`;
+  if (run.type === 'exec') return run.stopScope ?? '';
+  const grants = findGrants(run);
+  return run.type === 'workflow' ? '' : `#${grants === null ? '' : JSON.stringify(grants)}`;
+}
+
+const sameKind = (a: RunKind, b: RunKind): boolean =>
+  a.type === b.type &&
+  (a.type === 'handler' ? a.name === (b as typeof a).name : formatKind(a) === formatKind(b));
 
 /** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
 export const requirementsKey = (requirements: Requirements): string =>
@@ -166,7 +160,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
         ...PLACEMENT_OPTIONS,
         ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
       },
-      run: run.type === 'handler' ? { type: run.type, name: run.name } : KINDS[run.type],
+      run: toRunKind(run),
       tasks: 0,
       placeable: 0,
       priorityQueues: [],

@@ -176,6 +176,7 @@ function withInstance(
     healthCheck,
     shutdownDelay,
     ...(staticPorts.length > 0 && { staticPorts }),
+    ...(template.isInApplication && service.update.maxUnavailable > 0 && { stopsFirst: true }),
     ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
   };
   const imageDigest = digest ?? findLocalImage(getVersion(service, version), status.nodeId);

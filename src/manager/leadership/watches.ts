@@ -48,6 +48,8 @@ export class Watch
   confirms = false;
   /** It gets no heartbeats. Only for readers that confirm: they can probe their connection. */
   isQuiet = false;
+  /** The next set has changes of volumes, if only empty ones, after which a worker lists its own. */
+  isScanDue = false;
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
   readonly hosts = new SentHosts();
@@ -211,7 +213,9 @@ export class Watch
     if (this.#setDue) {
       this.#clearPending();
       this.isQuiet ||= this.confirms && state.nodes.size > MAX_NODES_WITH_HEARTBEATS;
-      const volumes = getVolumeChanges(state, this.nodeId);
+      const scan = this.isScanDue ? { create: [], delete: [] } : null;
+      const volumes = getVolumeChanges(state, this.nodeId) ?? scan;
+      this.isScanDue = false;
       return {
         type: 'set',
         term,
@@ -402,6 +406,15 @@ export class Watches {
     if (watch === undefined || getVolumeChanges(this.#source.state, nodeId) === null) return;
     watch.restart();
     this.#dirty.add(watch);
+  }
+
+  /** Makes the worker look at its directory of volumes now. It registers if that has changed. */
+  requestVolumeScan(nodeId: NodeId): void {
+    const watch = this.#byNode.get(nodeId);
+    if (watch === undefined) return;
+    watch.isScanDue = true;
+    watch.restart();
+    watch.flush();
   }
 
   /** Sends pending updates, the longest waiting first. Returns whether it must be called again. */

@@ -13,6 +13,7 @@ import {
   sortedKeys,
   text,
 } from './types.js';
+import { ENGINE_ROWS } from './engine.js';
 import { ULIMITS } from './ulimits.js';
 
 export const WORDS = list(text({ maxLength: 131_072 }), 4096);
@@ -49,6 +50,14 @@ export const PROGRAM_ROWS = {
     description: 'The first signal to the command when it is stopped: SIGINT, SIGQUIT, ...',
     syntax: 'signal',
     traits: ['service'],
+  }),
+  stopScope: option(oneOf('all', 'main'), {
+    default: 'all',
+    description:
+      'Who gets that signal: all processes at once, or the main one and each other once its parent has ended',
+    placeholder: 'scope',
+    traits: ['service'],
+    since: 3,
   }),
   mergeOutput: option(boolean, {
     default: false,
@@ -174,6 +183,7 @@ export const CONTAINER_ROWS = {
     defaultText: "the image's",
     syntax: 'signal',
   }),
+  ...ENGINE_ROWS,
 };
 
 export const ROWS_BY_RUN_TYPE = { exec: PROGRAM_ROWS, container: CONTAINER_ROWS };

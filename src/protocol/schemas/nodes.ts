@@ -26,6 +26,14 @@ export const CapabilitiesSchema = Type.Object({
   firewall: Type.Optional(
     Type.Boolean({ description: 'false if its container engine does not keep applications apart' }),
   ),
+  features: Type.Optional(
+    Type.Unsafe<readonly string[]>(
+      Type.Array(Type.String({ maxLength: 32 }), {
+        maxItems: 64,
+        description: 'What its release can do that earlier ones cannot',
+      }),
+    ),
+  ),
   allows: Type.Optional(
     Type.Partial(
       Type.Object({
@@ -33,11 +41,15 @@ export const CapabilitiesSchema = Type.Object({
         mounts: Allowed,
         networks: Allowed,
         users: Allowed,
+        grants: Allowed,
         ulimits: Type.Record(Type.String({ pattern: ULIMIT_PATTERN }), Type.Integer(), {
           additionalProperties: false,
         }),
       }),
-      { description: 'Static ports below 1024, and what containers may use. Missing: any' },
+      {
+        description:
+          'Static ports below 1024, and what containers may use. Missing: any, but no grants',
+      },
     ),
   ),
 });

@@ -42,6 +42,8 @@ import {
   explainSuspension,
 } from './explain-steps.js';
 import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
+import { findGrants } from '../../model/features.js';
+import { findMissingGrantFlags } from '../../model/options/engine.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -484,6 +486,9 @@ function advice(
       ...help,
       'Start a worker that may run containers, on a machine with Docker or Podman: quorate worker --allow container.',
     ];
+  if (verdicts.every(has('featureMissing'))) return [...help, 'Upgrade a worker.'];
+  if (verdicts.every(has('grantMissing')))
+    return [...help, `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
   if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
   const owned = findKeptVolume(state, task);

@@ -4,6 +4,8 @@ import {
   isVolumeBusy,
   countDevices,
   type CheckCode,
+  findMissingFeature,
+  findMissingGrants,
   getLabel,
   listKeptKeys,
   NODE_CHECKS,
@@ -19,6 +21,7 @@ import { findOutOfScope } from '../../model/scope.js';
 import { invariant } from '../../model/invariant.js';
 import { hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
+import { type Feature, FEATURES } from '../../model/features.js';
 
 /** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
 export type ReasonCode =
@@ -35,6 +38,8 @@ export type ReasonCode =
   | 'handlerMissing'
   | 'programsNotAllowed'
   | 'noContainers'
+  | 'featureMissing'
+  | 'grantMissing'
   | 'otherNode'
   | 'secretMissing'
   | 'volumeMissing'
@@ -69,6 +74,15 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,
   }),
   capabilityMissing: (_, { run }) => missingCapability(run),
+  featureMissing(node, task) {
+    const { release, subject } = FEATURES[findMissingFeature(node, task) as Feature];
+    const detail = `its worker does not know ${subject}: upgrade it to ${release} or later`;
+    return { code: 'featureMissing', detail };
+  },
+  grantMissing: (node, { run }) => ({
+    code: 'grantMissing',
+    detail: `its worker needs ${findMissingGrants(node, run)}`,
+  }),
   otherNode: (_, task) => ({
     code: 'otherNode',
     detail: `the instance belongs on node ${task.options.pinnedNodeId}`,

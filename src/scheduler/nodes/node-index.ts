@@ -41,6 +41,7 @@ import {
 } from './node-group.js';
 import { isPacked, Packing } from './packing.js';
 import { isJob } from '../../model/kind.js';
+import { toRunKind } from '../../model/features.js';
 
 /** A label with more values, such as a host name, does not divide nodes into groups. */
 const MAX_GROUPING_VALUES = 32;
@@ -398,10 +399,7 @@ export const withResources = (
   task: Requirements,
   resources: Requirements['options']['resources'],
 ): Requirements => ({
-  run:
-    task.run.type === 'handler'
-      ? { type: task.run.type, name: task.run.name }
-      : { type: task.run.type },
+  run: toRunKind(task.run),
   options: {
     queue: task.options.queue,
     kind: task.options.kind,

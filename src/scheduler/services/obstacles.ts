@@ -9,7 +9,7 @@ import {
 } from '../../cluster/queries/services.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { describeVersionHold } from '../../cluster/queries/version-holds.js';
-import { isVolumeBusy } from '../../cluster/state/fit.js';
+import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/fit.js';
 import { findHold } from '../../cluster/state/queues/holds.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
@@ -46,10 +46,18 @@ function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
   return [...(flag === null ? reasons : reasons.add(`its worker needs ${flag}`))];
 }
 
-/** Why an instance cannot start on the node that comes closest, among `nodes`. */
+/** Why an instance cannot start on the closest of `nodes`, which its constraints allow if any is. */
 export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue: string): string {
-  const [closest] = [...nodes]
-    .filter((node) => !isLeaving(node) && inScope(node.queues, queue))
+  const visible = [...nodes].filter((node) => inScope(node.queues, queue));
+  const ready = visible.filter((node) => !isLeaving(node));
+  const isAllowed = (node: NodeEntry): boolean => satisfiesAll(node, spec.options.constraints);
+  const choices = [
+    ready.filter((node) => matches(node, spec)),
+    ready.filter(isAllowed),
+    // The node that it is pinned to may be lost or draining.
+    ready.length > 0 ? visible.filter(isAllowed) : [],
+  ];
+  const [closest] = (choices.find(({ length }) => length > 0) ?? ready)
     .slice(0, MAX_EXPLAINED_NODES)
     .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
     .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));

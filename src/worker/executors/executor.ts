@@ -182,6 +182,7 @@ export const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
 /** Failures before any code of the task ran, which another node may not have. */
 const REJECTION_CODES = new Set([
   'exclusiveUnsupported',
+  'grantMissing',
   'imageNotFound',
   'mountMissing',
   'mountNotAllowed',

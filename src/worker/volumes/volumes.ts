@@ -230,7 +230,8 @@ export class Volumes {
   }
 
   change(changes: VolumeChanges): void {
-    if (changes.create.length > 0) void this.#openDeferred?.().then(() => this.change(changes));
+    if (changes.create.length > 0 || (this.#path !== null && existsSync(this.#path)))
+      void this.#openDeferred?.().then(() => this.change(changes));
     const store = this.#store;
     if (store === null) return;
     for (const { name } of this.#locks === null ? [] : changes.create)

@@ -23,6 +23,8 @@ t.test('flags that give containers access to the host are validated', async (t) 
     [['--allow-user', 'a b'], /^--allow-user a b: expected a user such as/],
     [['--allow', 'exec', '--allow-user', '1000'], /goes with --allow container/],
     [['--allow-ulimit', 'files=9'], /expected a limit and a number/],
+    [['--grant', 'NET_ADMIN'], /^--grant NET_ADMIN: expected cap=NAME/],
+    [['--allow', 'exec', '--grant', 'privileged'], /goes with --allow container/],
     [['--allow', 'everything'], /expected one of exec, container, handlers/],
   ] as const)
     await t.rejects(checked(...flags), { code: 'invalidConfig', message: error }, flags.join(' '));

@@ -97,7 +97,7 @@ t.test('a validation error names the field, the expected value and the actual on
     [exec({ env: { 'A=B': '1' } }), /^body\.run\.env\.A=B: the name does not match \^/],
     [
       exec({ shell: true }),
-      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, mergeOutput, childTimeout',
+      'body.run.shell: unknown field; known: type, argv, env, cwd, stopSignal, stopScope, mergeOutput, childTimeout',
     ],
     [
       {
@@ -113,10 +113,7 @@ t.test('a validation error names the field, the expected value and the actual on
       null,
     ],
     [{ run: { type: 'container' } }, 'body.run.image: is missing; expected a string'],
-    [
-      { run: { type: 'container', image: 'a', privileged: true } },
-      /^body\.run\.privileged: unknown field/,
-    ],
+    [{ run: { type: 'container', image: 'a', pid: 'host' } }, /^body\.run\.pid: unknown field/],
     [
       { run: { type: 'container', image: 'a', network: 'container:other' } },
       /^body\.run\.network: "container:other" does not match/,

@@ -149,6 +149,28 @@ t.test('apply says that it has not checked a tag', async (t) => {
   t.match(await listNotes(), [{ code: 'tagNotChecked', text: /services restart shop.always/ }]);
 });
 
+t.test('it says so too for an image that a node has built', async (t) => {
+  const { c, apply } = await open(['a']);
+  c.digest = `local:sha256:${'a'.repeat(64)}`;
+  await apply({ db });
+  await c.settle('shop.db');
+  t.match(await apply({ db }), [{ notes: [{ code: 'tagNotChecked', text: /a new tag/ }] }]);
+});
+
+t.test('a blocked deploy names a node that its constraints allow', async (t) => {
+  const { c, apply } = await open(['b']);
+  await c.join('w0', 'a', 10, { secrets: ['A', 'B'] });
+  const constraints = [{ label: 'zone', operator: 'in', values: ['b'] }];
+  const file = { db: { ...db, constraints, secrets: ['A', 'B'] } };
+  const reason = /on w1, its worker has no secret A/;
+  t.match(await apply(file, {}, { dryRun: true }), [{ fit: { detail: reason } }]);
+  await apply(file);
+  t.match(await c.get('shop.db'), { blocked: reason });
+  c.kill('w1');
+  await c.elapse(10_000);
+  t.match(await c.get('shop.db'), { blocked: /on w1, the node is lost/ });
+});
+
 t.test('a limited token creates only service ids that it covers', async (t) => {
   const { c, apply } = await open(['a']);
   const team = callerOf('execute', ['k-*']);

@@ -14,11 +14,12 @@ t.test(
     const folder = mkdtempSync(join(tmpdir(), 'quorate-'));
     const socket = join(folder, 'engine');
     const calls: string[] = [];
+    const container = { Id: 'a', Names: ['/quorate-1.killed'], State: 'running' };
     const engine = createServer(({ method, url = '' }, response) => {
       calls.push(`${method} ${decodeURIComponent(url)}`);
       if (calls.length === 1) return void response.destroy();
-      response.end(calls.length === 2 ? '[{"Id":"a"}]' : '[]');
-      if (calls.length === 5) engine.close();
+      response.end(calls.length === 2 ? JSON.stringify([container]) : method === 'GET' ? '[]' : '');
+      if (calls.length === 7) engine.close();
     }).listen(socket);
     t.teardown(() => {
       engine.close();
@@ -34,7 +35,12 @@ t.test(
     spawn(process.execPath, ['--input-type=module', '-e', script], { env: { PATH: folder } });
     await once(engine, 'close');
     const list = 'GET /containers/json?all=1&filters={"name":["[.]killed$"]}';
-    const removal = ['POST /containers/a/stop?t=0', 'DELETE /containers/a?force=1&v=1'];
+    const removal = [
+      'GET /containers/a/json',
+      'POST /containers/quorate-1.killed/rename?name=quorate-1.interrupted.killed',
+      'POST /containers/a/stop?t=0',
+      'DELETE /containers/quorate-1.interrupted.killed?force=1&v=1',
+    ];
     t.same(calls, [list, list, ...removal, list]);
   },
 );

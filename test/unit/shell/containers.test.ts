@@ -132,6 +132,7 @@ t.test("a container's access to the host is checked against the worker's rules",
     [run({ network: 'none' }), nothing, 'allowed'],
     [run({ network: 'jobs' }), strict, 'allowed'],
     [run({ network: 'host' }), strict, 'networkNotAllowed'],
+    [run({ privileged: true }), { mounts: null, users: null, networks: null }, 'grantMissing'],
     [run({ ulimits: { core: { soft: 0, hard: 0 } } }), nothing, 'allowed'],
     [run({ ulimits: { core: { soft: 0, hard: 1 } } }), nothing, 'ulimitNotAllowed'],
     [

@@ -31,9 +31,18 @@ export function checkRunPermission(request: TaskRequest, caller: Caller | null):
   if (caller === null) return null;
   const { run, queue = '', volumes } = request;
   const denial = findDenial(caller, { run, options: { queue, volumes } });
-  if (denial === null) return null;
+  if (denial === null) return checkContainerLabels(run, caller);
   if (denial.code === 'scope') return outOfScope(caller, denial.subject).message;
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;
+}
+
+/** A proxy that all teams share may take its routes from labels. Returns the refusal, or null. */
+export function checkContainerLabels(
+  { containerLabels = {} }: { readonly type: string; readonly containerLabels?: object },
+  caller: Caller | null,
+): string | null {
+  if (caller?.queues === undefined || Object.keys(containerLabels).length === 0) return null;
+  return `${caller.name} is limited to queues, so its containers cannot have containerLabels: remove them, or ask for another token`;
 }
 
 /** A worker can use its certificate only for its own node. */

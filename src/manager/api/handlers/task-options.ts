@@ -18,6 +18,7 @@ import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 import { toVolumeVariable } from '../../../model/volume.js';
+import { listTmpfsTargets } from '../../../model/options/engine.js';
 
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
   typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;
@@ -42,6 +43,8 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
     };
   const volumeProblem = request.volumes === undefined ? null : validateVolumes(request);
   if (volumeProblem !== null) return volumeProblem;
+  const tmpfsProblem = validateTmpfs(request);
+  if (tmpfsProblem !== null) return tmpfsProblem;
   if (request.array !== undefined && hasMaxWait(request)) return MAX_WAIT_PROBLEM;
   const hasLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
@@ -54,6 +57,20 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
       path: ['deadline'],
       reason: 'it is not after runAt: the task could never end in time',
     };
+  return null;
+}
+
+/** A tmpfs must not take the place of a volume or mount. */
+function validateTmpfs({ run, volumes }: TaskRequest): Problem | null {
+  if (run.type !== 'container' || run.tmpfs === undefined) return null;
+  const normalize = (path: string): string => path.split('/').filter(Boolean).join('/');
+  const mounted = [...(volumes ?? []), ...(run.mounts ?? [])];
+  const taken = new Set(mounted.map(({ target }) => normalize(target ?? '')));
+  for (const [index, target] of listTmpfsTargets(run).entries()) {
+    const reason = `a volume, mount or other tmpfs has ${target} too: change one`;
+    if (taken.has(normalize(target))) return { path: ['run', 'tmpfs', `${index}`], reason };
+    taken.add(normalize(target));
+  }
   return null;
 }
 

@@ -1,7 +1,13 @@
-import { findVolumeProblem, isHome, listVolumeUsers } from '../../../cluster/queries/volumes.js';
+import {
+  findCopy,
+  findCopyDefect,
+  findVolumeProblem,
+  isHome,
+  listVolumeUsers,
+} from '../../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
-import { nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
+import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
 import { inScope } from '../../../model/scope.js';
 import type { Volume } from '../../../model/volume.js';
 import { fieldError } from '../../../protocol/errors.js';
@@ -12,6 +18,25 @@ import { volumeNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
+import { sleep } from '../../../shared/clock.js';
+
+/** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
+const COPY_WAIT_MS = 3000;
+const COPY_POLL_MS = 250;
+
+/** Whether a move would be refused for what a ready node has last declared. */
+function lacksCopy(
+  state: ClusterState,
+  name: string,
+  nodeId: NodeId,
+  allowOutdated: boolean,
+): boolean {
+  const [volume, node] = [state.volumes.byName.get(name), state.nodes.get(nodeId)];
+  if (volume === undefined || node?.state !== 'ready' || node.readyVolumes.includes(name))
+    return false;
+  const copy = findCopy(state, node, name);
+  return copy === undefined || (!allowOutdated && findCopyDefect(volume, copy) !== null);
+}
 
 function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
   const { name, nodeId } = volume;
@@ -29,7 +54,7 @@ function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
   };
 }
 
-export function volumeHandlers({ replica }: HandlersOptions) {
+export function volumeHandlers({ replica, clock }: HandlersOptions) {
   const getView = (name: string, caller: Caller | null): VolumeView => {
     const { state } = replica;
     const volume = state.volumes.byName.get(name);
@@ -64,6 +89,11 @@ export function volumeHandlers({ replica }: HandlersOptions) {
     moveVolume: async ({ params: { id }, body }, { caller = null }) => {
       const nodeId = toNodeId(body.nodeId);
       const { allowOutdated = false } = body;
+      const untilMs = clock.nowMs() + (inScope(caller?.queues, id) ? COPY_WAIT_MS : 0);
+      while (clock.nowMs() < untilMs && lacksCopy(replica.state, id, nodeId, allowOutdated)) {
+        replica.leadership?.watches.requestVolumeScan(nodeId);
+        await sleep(clock, COPY_POLL_MS);
+      }
       await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId, allowOutdated }, caller);
       return getView(id, caller);
     },

@@ -1,14 +1,9 @@
-import { cpus } from 'node:os';
 import { pause, waitAtMost } from '../../../client/retry.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import { toLocalName } from '../../../model/application.js';
+import type { Timer } from '../../../shared/clock.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
-import type { Logger } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { PortBinding, ResolvedFile, UserIds } from '../../resources/attempt-resources.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
-import { oomScoreAdjFor } from '../../resources/cgroups.js';
 import {
   asUnstarted,
   type ExecutionOutcome,
@@ -23,33 +18,22 @@ import {
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
 import { startContainerCommand } from './command.js';
-import { toTraceVariables } from '../trace-variables.js';
-import { exclusiveUnsupported, LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
-import {
-  type ContainerState,
-  type DockerClient,
-  DockerApiError,
-  DockerUnavailableError,
-} from './client.js';
+import { exclusiveUnsupported } from '../watchdog.js';
+import { type ContainerState, DockerApiError, DockerUnavailableError } from './client.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
-import {
-  NETWORK_LABEL,
-  type NetworkMembership,
-  refuseApplicationNetwork,
-} from './networks/networks.js';
+import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
 import { prepareMounts } from './mounts/image-mounts.js';
-import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
+import type { LateMounts } from './mounts/late-mounts.js';
 import { createMountPoints } from './mounts/mount-points.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { checkCreated } from './preflight.js';
 import { pullImage } from './pull.js';
-import type { PulledImages } from './pulled-images.js';
-import { applyPolicy, type ContainerPolicy } from './policy.js';
+import { applyPolicy } from './policy.js';
 import { NETWORK_NOT_FOUND, toErrorOutcome } from './error-outcome.js';
-import { toWorkflowVariables, writeResults } from '../results.js';
+import { writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
 import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
 import {
@@ -58,47 +42,11 @@ import {
   type VolumeFile,
   writeVolumeFiles,
 } from './mounts/volume-files.js';
+import type { AttemptContext } from './context.js';
+import { buildCreateRequest } from './create-request.js';
+import { withMark } from './stop-marks.js';
+import { listTmpfsTargets } from '../../../model/options/engine.js';
 
-/** What an attempt needs from its executor. */
-export interface AttemptContext {
-  readonly docker: DockerClient;
-  readonly images: PulledImages;
-  readonly policy: ContainerPolicy;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  /** The labels by which the worker finds its containers after a restart. */
-  readonly labels: { readonly [label: string]: string };
-  /** Deterministic, so that the engine rejects a second container for the same attempt. */
-  readonly containerName: string;
-  readonly isAdoptable: boolean;
-  /** Its instance was restarted in place, so the log of this container is not all its output. */
-  readonly isRestart: boolean;
-  nodeId(): string;
-  /** Environment variables that the task can override. */
-  readonly defaults: { readonly [name: string]: string };
-  /** The limits of each container. `maxMemoryMiB` applies if its task requests no memory. */
-  readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
-  /** Environment variables for its devices and secrets. */
-  readonly variables: { readonly [name: string]: string };
-  readonly ports: readonly PortBinding[];
-  /** null unless it joins the network of an application. */
-  readonly network: NetworkMembership | null;
-  readonly files: readonly ResolvedFile[];
-  /** Fills in the references of a service. */
-  fill(text: string): string;
-  /** Its volumes. The policy for mounts does not apply to them. */
-  readonly volumes: readonly Mount[];
-  /** The user of the node's programs, if it has volumes and that is not the worker's own. */
-  readonly execUser: UserIds | null;
-  /** null unless the attempt is exclusive. */
-  readonly watchdog: Watchdog | null;
-  /** Resolves when the engine responds again. */
-  waitForEngine(): Promise<void>;
-}
-
-/** The smallest limits that Docker accepts. */
-const MIN_MEMORY_MIB = 6;
-const MIN_CPU_MILLIS = 10;
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;
 /** How long to wait after SIGKILL for the end of a container. */
@@ -237,15 +185,24 @@ export class ContainerAttempt implements RunningAttempt {
 
   async #requestStop(): Promise<void> {
     if (this.#id === null) return;
-    if (mayRunToEnd(this.#stopReason)) {
-      this.#ignoresStop ??= this.#context.docker.ignoresStop(this.#id).catch(() => false);
-      await this.#ignoresStop;
-    }
+    this.#ignoresStop ??= this.#prepareStop(this.#id);
+    await this.#ignoresStop;
     const remainingSeconds = Math.max(
       0,
       Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000),
     );
     this.#context.docker.stop(this.#id, remainingSeconds).catch(() => {});
+  }
+
+  /** Marks a job for a worker that may adopt it. Resolves to whether its exit will still count. */
+  async #prepareStop(id: string): Promise<boolean> {
+    const { docker, containerName, stopMark } = this.#context;
+    if (stopMark === 'interrupted') return false;
+    const ignores =
+      mayRunToEnd(this.#stopReason) && (await docker.ignoresStop(id).catch(() => false));
+    const name = withMark(containerName, ignores ? 'ignoring' : 'interrupted');
+    if (this.#assignment.instance === undefined) await docker.rename(id, name).catch(() => {});
+    return ignores;
   }
 
   #finish(outcome: ExecutionOutcome): void {
@@ -350,7 +307,8 @@ export class ContainerAttempt implements RunningAttempt {
     // Podman cannot copy files into a late mount.
     if (!this.#isBeforeRollout && this.#lateMounts === null) return;
     const { docker, volumes } = this.#context;
-    const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles];
+    const tmpfs = listTmpfsTargets(this.#run).map((target) => ({ target }));
+    const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles, ...tmpfs];
     for (const volume of volumes.filter(({ readOnly }) => !readOnly || this.#isBeforeRollout))
       await createMountPoints(docker, volume, mounts, async (moved) => {
         const { Image, Config } = await docker.inspect(id);
@@ -383,6 +341,7 @@ export class ContainerAttempt implements RunningAttempt {
       ...this.#context,
       image,
       mounts,
+      tmpfsTargets: listTmpfsTargets(run),
       user: user ?? null,
       signal: this.#preparing.signal,
       isBeforeRollout: this.#isBeforeRollout,
@@ -460,8 +419,17 @@ export class ContainerAttempt implements RunningAttempt {
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
       const joined = await this.#joinNetwork(await this.#withImageMounts({ ...run, image }));
+      const options = {
+        assignment: this.#assignment,
+        context: this.#context,
+        writes,
+        resultVariables: this.#resultVariables,
+        lateMounts: this.#lateMounts,
+        volumeFiles: this.#volumeFiles,
+        logConfig: this.#logConfig,
+      };
       return await this.#withNetwork(() =>
-        docker.create(containerName, this.#buildCreateRequest(joined, writes)),
+        docker.create(containerName, buildCreateRequest(joined, options)),
       );
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
@@ -497,7 +465,8 @@ export class ContainerAttempt implements RunningAttempt {
     const mounts = [...(run.mounts ?? [])];
     if (![...mounts, ...files].some(({ target }) => target === HOSTS_FILE))
       mounts.push({ source, target: HOSTS_FILE, readOnly: true });
-    return { ...run, mounts, network: network.name };
+    // That file has its extra hosts.
+    return { ...run, mounts, network: network.name, extraHosts: [] };
   }
 
   /** Repeats a call if another worker of this engine has just removed the network as unused. */
@@ -526,116 +495,6 @@ export class ContainerAttempt implements RunningAttempt {
     this.#pulled = true;
   }
 
-  /** RabbitMQ and others keep their data under their host name, so a sole writer's never changes. */
-  #getDefaultHostname({ mounts = [], network }: ContainerRun): string {
-    const { instance, application } = this.#assignment;
-    if (instance === undefined || network === 'host') return '';
-    const name = toLocalName(application, instance.service);
-    const isOwn = ({ readOnly, shared }: Mount): boolean => !readOnly && !shared;
-    return [...this.#context.volumes, ...mounts].some(isOwn) ? name : '';
-  }
-
-  #buildCreateRequest(run: ContainerRun, writes: readonly WriteAccess[]): object {
-    const { taskId, epoch, attempt, resources, instance } = this.#assignment;
-    const own = {
-      ...this.#context.variables,
-      ...toTraceVariables(this.#assignment),
-      ...this.#resultVariables,
-      ...toWorkflowVariables(this.#assignment, ''),
-      QUORATE_TASK_ID: taskId,
-      QUORATE_EPOCH: epoch,
-      QUORATE_ATTEMPT: attempt,
-      QUORATE_NODE_ID: this.#context.nodeId(),
-      ...(this.#context.watchdog && { [LEASE_VARIABLE]: this.#context.watchdog.marker }),
-    };
-    const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
-    const memory =
-      Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
-    const bindings: Record<string, object[]> = {};
-    for (const { port, protocol = 'tcp', bindAddress, hostPort } of this.#context.ports) {
-      if (bindAddress === null) continue;
-      const binding = { HostIp: bindAddress, HostPort: String(hostPort) };
-      const key = `${port}/${protocol}`;
-      bindings[key] = [...(bindings[key] ?? []), binding];
-    }
-    const { network } = this.#context;
-    return {
-      Image: run.image,
-      Hostname: run.hostname ?? this.#getDefaultHostname(run),
-      ...(network && {
-        NetworkingConfig: {
-          EndpointsConfig: {
-            [network.name]: {
-              Aliases: network.aliases,
-              ...(network.address && { IPAMConfig: { IPv4Address: network.address } }),
-            },
-          },
-        },
-      }),
-      ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
-      // For the engine, one empty string clears the entry point.
-      ...(run.entrypoint == null
-        ? {}
-        : { Entrypoint: run.entrypoint.length === 0 ? [''] : run.entrypoint }),
-      ...(run.command === undefined ? {} : { Cmd: run.command }),
-      Env: Object.entries({ ...this.#context.defaults, ...run.env, ...own }).map(
-        ([name, value]) => `${name}=${value}`,
-      ),
-      WorkingDir: run.cwd ?? '',
-      User: run.user ?? '',
-      ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
-      // The worker checks an instance itself.
-      ...(instance && { Healthcheck: { Test: ['NONE'] } }),
-      // A container inherits the labels of its image, so each one that is read back is always set.
-      Labels: {
-        ...this.#context.labels,
-        [WRITES_LABEL]: JSON.stringify(writes),
-        [NETWORK_LABEL]: network?.name ?? '',
-        [ADDRESS_LABEL]: network?.address ?? '',
-      },
-      HostConfig: {
-        // Without an init, the program is process 1, and signals without a handler do not end it.
-        Init: run.init ?? CONTAINER_OPTIONS.init,
-        // The limit for memory and swap together. By default the container could use the same
-        // amount of swap in addition.
-        Memory: memory,
-        MemorySwap: memory,
-        ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
-        ...(run.ulimits && {
-          Ulimits: Object.entries(run.ulimits).map(([Name, { soft, hard }]) => ({
-            Name,
-            Soft: soft,
-            Hard: hard,
-          })),
-        }),
-        OomScoreAdj: oomScoreAdjFor(memoryMiB),
-        PidsLimit: this.#context.limits.maxProcesses,
-        // Docker rejects more processors than the machine has.
-        NanoCpus:
-          cpuMillis === 0
-            ? 0
-            : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
-        Mounts: withLateMounts(this.#lateMounts, [
-          ...(run.mounts ?? []),
-          ...this.#context.volumes,
-          ...this.#volumeFiles.map((file) => ({ ...file, readOnly: true })),
-        ]).map(({ source, target, readOnly }) => ({
-          Type: 'bind',
-          Source: source,
-          Target: target,
-          ReadOnly: readOnly,
-        })),
-        ...(run.network == null ? {} : { NetworkMode: run.network }),
-        PortBindings: bindings,
-        SecurityOpt: ['no-new-privileges'],
-        // The engine keeps the container from opening a device file, but not the programs of the
-        // node, which would find it in a volume.
-        CapDrop: ['MKNOD'],
-        LogConfig: this.#logConfig,
-      },
-    };
-  }
-
   #stoppedOutcome(): ExecutionOutcome {
     const reason = this.#stopReason ?? 'superseded';
     return stoppedOutcome(reason, this.#assignment.timeout, this.#hooks.output.result());
@@ -646,6 +505,12 @@ export class ContainerAttempt implements RunningAttempt {
     const ranToEnd = exitCode !== SIGKILL_EXIT_CODE && (await this.#ignoresStop) === true;
     if (this.#stopReason !== null && !ranToEnd)
       return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
+    const { stopMark } = this.#context;
+    if (stopMark === 'interrupted' || (stopMark !== null && exitCode === SIGKILL_EXIT_CODE))
+      return createOutcome('released', {
+        ...fields,
+        error: 'the container had been told to stop before its worker restarted',
+      });
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const oomCause =
       countMachineOomKills() > this.#earlierOomKills ? findOomKill(this.#id as string) : null;
@@ -656,7 +521,8 @@ export class ContainerAttempt implements RunningAttempt {
         : [];
     // A restarting engine stops its containers, and many programs then exit with 0. So an
     // unobserved exit counts only if the engine's events include the container's start and no kill.
-    if (this.#exitedUnobserved && (!events.includes('start') || events.includes('kill')))
+    const wasSignalled = events.includes('kill') && stopMark !== 'ignoring';
+    if (this.#exitedUnobserved && (!events.includes('start') || wasSignalled))
       return createOutcome('released', {
         ...fields,
         error: 'the container was stopped from outside: its engine was stopped or restarted',

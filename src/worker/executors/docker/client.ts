@@ -56,6 +56,7 @@ export interface ContainerSummary {
 
 interface ContainerDetails {
   readonly Id: string;
+  readonly Name: string;
   readonly State: ContainerState;
   readonly LogPath: string;
   /** The id of its image. */
@@ -103,7 +104,14 @@ export interface NetworkDetails {
   readonly Name: string;
   readonly Labels?: ContainerSummary['Labels'] | null | undefined;
   readonly IPAM?:
-    | { readonly Config?: readonly { readonly Subnet?: string | undefined }[] | undefined }
+    | {
+        readonly Config?:
+          | readonly {
+              readonly Subnet?: string | undefined;
+              readonly Gateway?: string | undefined;
+            }[]
+          | undefined;
+      }
     | undefined;
   readonly Options?: { readonly [name: string]: string } | null | undefined;
 }

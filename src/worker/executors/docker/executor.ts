@@ -15,7 +15,7 @@ import {
   finishedAttempt,
 } from '../executor.js';
 import { Watchdog } from '../watchdog.js';
-import { type AttemptContext, ContainerAttempt } from './attempt.js';
+import { ContainerAttempt } from './attempt.js';
 import { DockerClient, DockerUnavailableError, type ContainerSummary } from './client.js';
 import {
   type AttemptResources,
@@ -34,6 +34,9 @@ import { ContainerReaper } from './reaper.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { waitAtMost } from '../../../client/retry.js';
+import type { AttemptContext } from './context.js';
+import { renameKeepingMark, type StopMark } from './stop-marks.js';
+import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */
@@ -95,7 +98,7 @@ export class ContainerExecutor implements Executor {
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   /** Containers of an earlier process of this worker, by epoch. */
-  readonly #recoveredIds = new Map<number, string>();
+  readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
   /** The volumes of instances here, beside which their files may lie. */
   readonly #volumePaths = new Set<string>();
   #hasAdopted = false;
@@ -140,8 +143,8 @@ export class ContainerExecutor implements Executor {
     const { socket, policy, limits, worker, clock, logger } = this.#options;
     if (!this.#outlivesWorker(assignment))
       this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
-    const existingId = this.#recoveredIds.get(epoch) ?? null;
-    this.#recoveredIds.delete(epoch);
+    const { id: existingId = null, stopMark = null } = this.#recovered.get(epoch) ?? {};
+    this.#recovered.delete(epoch);
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
@@ -165,6 +168,7 @@ export class ContainerExecutor implements Executor {
       nodeId: () => worker.nodeId,
       labels: this.#createLabels(assignment, run, resources),
       containerName: this.#containerName(assignment),
+      stopMark,
       isAdoptable: this.#outlivesWorker(assignment),
       isRestart: resources.instance?.isRestart === true,
       waitForEngine: () => this.#waitForEngine(),
@@ -199,7 +203,7 @@ export class ContainerExecutor implements Executor {
   #joinNetwork({ application, instance }: Assignment, run: ContainerRun): NetworkMembership | null {
     if (application === undefined || !joinsNetwork(run)) return null;
     const service = instance === undefined ? null : toLocalName(application, instance.service);
-    return this.networks.join(this.#clusterId, application, service, run.hostname ?? null);
+    return this.networks.join(this.#clusterId, application, service, run, instance);
   }
 
   /** Removes the containers that are left, except those of detached attempts. */
@@ -234,6 +238,7 @@ export class ContainerExecutor implements Executor {
     const { key, nodeId } = this.#options.worker;
     const { config } = assignment;
     const { type, image, mounts, user, network, ulimits } = run;
+    const options = Object.fromEntries(ENGINE_OPTION_NAMES.map((name) => [name, run[name]]));
     return {
       [WORKER]: key,
       'quorate.cluster': this.#clusterId,
@@ -247,7 +252,10 @@ export class ContainerExecutor implements Executor {
           files: config.files?.map(({ content: _, ...file }) => file),
         },
         // Only an instance may be started again from this. A job keeps what the policy checks.
-        run: instance === undefined ? { type, image, mounts, user, network, ulimits } : run,
+        run:
+          instance === undefined
+            ? { type, image, mounts, user, network, ulimits, ...options }
+            : run,
       }),
       [RESOURCES]: JSON.stringify({ devices, instance }),
     };
@@ -338,7 +346,7 @@ export class ContainerExecutor implements Executor {
       // Its watchdog belongs to the earlier process, and will kill it.
       if (assignment.leaseDuration !== undefined) return null;
       // With this name, the reaper of the earlier process does not remove it.
-      await this.#docker.rename(Id, this.#containerName(assignment)).catch(() => {});
+      const stopMark = await renameKeepingMark(this.#docker, Id, this.#containerName(assignment));
       const { Config, Image } = await this.#docker.inspect(Id);
       const { instance, run, config } = assignment as Assignment & { run: ContainerRun };
       // The worker may allow less than its predecessor did.
@@ -366,7 +374,7 @@ export class ContainerExecutor implements Executor {
       // The references in its variables were filled in already, and a restart must not do it again.
       const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
       this.#adoptedClusterId = Labels['quorate.cluster'] ?? '';
-      this.#recoveredIds.set(assignment.epoch, Id);
+      this.#recovered.set(assignment.epoch, { id: Id, stopMark });
       return {
         assignment: {
           ...assignment,

@@ -3,8 +3,13 @@ import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
 import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
 import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
+import {
+  findMissingGrantFlags,
+  listDeviceSources,
+  listGrants,
+} from '../../../model/options/engine.js';
 
-/** What the containers of tasks may use on this machine. They never get privileges. */
+/** What the containers of tasks may use on this machine. */
 export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;
@@ -17,7 +22,10 @@ export interface ContainerPolicy {
   readonly networks: readonly string[] | null;
   /** The highest value of each of `ulimits` (-1: unlimited), or null for any. Default: none. */
   readonly ulimits?: { readonly [name: string]: number } | null;
+  /** What else they may have, as for `--grant`: `cap=NET_ADMIN`, `privileged`. Default: nothing. */
+  readonly grants?: readonly string[];
 }
+/** Grants are never a default. */
 export const ALLOW_ALL: ContainerPolicy = {
   mounts: null,
   users: null,
@@ -27,6 +35,7 @@ export const ALLOW_ALL: ContainerPolicy = {
 
 export class PolicyError extends Error {
   readonly code:
+    | 'grantMissing'
     | 'mountNotAllowed'
     | 'mountMissing'
     | 'userNotAllowed'
@@ -68,6 +77,14 @@ export async function applyPolicy(
       'ulimitNotAllowed',
       `its ulimits are not allowed on this node: its worker needs ${flag}`,
     );
+  const grantFlags = findMissingGrantFlags(listGrants(run), policy.grants);
+  if (grantFlags !== null)
+    throw new PolicyError(
+      'grantMissing',
+      `its options are not allowed on this node: its worker needs ${grantFlags}`,
+    );
+  // The engine would notice a missing device only at the start, which a preflight leaves out.
+  for (const path of listDeviceSources(run)) await resolveMountSource(path, null);
   const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
   // The engine writes files as root, and follows the links of the image into a mount.
   if (hasFiles && defaultUser !== null && mounts.some(({ readOnly }) => !readOnly))

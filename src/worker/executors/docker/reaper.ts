@@ -11,7 +11,8 @@ const GRACE_S = 5;
 /**
  * Waits for the worker to exit, which closes stdin. Unless the worker wrote a line first, it stops
  * and removes all containers whose name ends with this start of the worker. A restarted worker
- * renames those that it adopts. This is text, because the package may be gone when it runs.
+ * renames those that it adopts. This is text, because the package may be gone when it runs. So it
+ * repeats `DockerClient.ignoresStop`, and the marks of stop-marks.ts.
  */
 const SCRIPT = `
 const [title, socketPath, start, restartS, graceS] = process.argv.slice(1);
@@ -22,18 +23,35 @@ const call = (method, path) => new Promise((resolve, reject) => {
   const signal = AbortSignal.timeout(60000);
   load('http').request({ socketPath, method, path: '/containers/' + path, agent: false, signal }, resolve)
     .on('error', reject).end();
-}).then(load('stream/consumers').text).catch(() => '');
+}).then(load('stream/consumers').text);
+const get = (path) => call('GET', path).then(JSON.parse);
+const ignoresStop = async (id) => {
+  const { Config, HostConfig } = await get(id + '/json');
+  const signal = String(Config.StopSignal || 'TERM').replace(/^SIG/, '');
+  const bit = 1n << BigInt((load('os').constants.signals['SIG' + signal] ?? signal) - 1);
+  const { Processes: all } = await get(id + '/top?ps_args=-eo+pid,ppid,ignored');
+  const isChildOf = (parents) => (each) => parents.some(([pid]) => pid === each[1]);
+  const children = all.filter(isChildOf(all.filter((each) => !isChildOf(all)(each))));
+  return HostConfig.Init && children.length > 0 && children.every((each) => BigInt('0x' + each[2]) & bit);
+};
+const remove = async ({ Id, Names, State }) => {
+  const name = Names[0].slice(1);
+  const ignores = !name.includes('.interrupted.') && (await ignoresStop(Id).catch(() => false));
+  const marked = [name.split('.')[0], ignores ? 'ignoring' : 'interrupted', start].join('.');
+  const isMarked = State === 'running' && (await call('POST', name + '/rename?name=' + marked)) === '';
+  await call('POST', (isMarked ? Id : name) + '/stop?t=' + graceS);
+  await call('DELETE', (isMarked ? marked : name) + '?force=1&v=1');
+};
 process.stdin.on('data', () => process.exit()).on('close', async () => {
   await sleep(restartS);
   const filters = encodeURIComponent(JSON.stringify({ name: ['[.]' + start + '$'] }));
   for (let round = 0; round < 1000; round++) {
-    const list = await call('GET', 'json?all=1&filters=' + filters).then(JSON.parse).catch(() => null);
+    const list = await get('json?all=1&filters=' + filters).catch(() => null);
     if (Array.isArray(list)) {
       if (list.length === 0) return;
-      for (const { Id } of list)
-        call('POST', Id + '/stop?t=' + graceS).then(() => call('DELETE', Id + '?force=1&v=1'));
+      await Promise.allSettled(list.map(remove));
     }
-    await sleep(Number(graceS) + 1);
+    await sleep(Array.isArray(list) ? 1 : Number(graceS) + 1);
   }
 });`;
 

@@ -199,6 +199,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         user,
         oomScoreAdj: oomScoreAdjFor(resources.memoryMiB),
         mergeOutput: settings.mergeOutput,
+        stopScope: settings.stopScope,
         groups: group?.directories ?? [],
         bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
         readOnlyPaths: allocated.volumes?.flatMap(({ path, readOnly }) => (readOnly ? path : [])),

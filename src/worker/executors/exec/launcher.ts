@@ -1,4 +1,5 @@
 import type { ExecUser } from './exec-user.js';
+import type { ProgramOptions } from '../../../model/model.js';
 
 /** How to start the program of an attempt. */
 export interface Program {
@@ -15,6 +16,8 @@ export interface Program {
   readonly oomScoreAdj: number;
   /** stdout and stderr share one pipe, which keeps the exact order of writes. */
   readonly mergeOutput: boolean;
+  /** With `main`, `stop` signals a process only once its parent has ended. Default: all. */
+  readonly stopScope?: ProgramOptions['stopScope'];
   /** Directories of the control groups that the program joins before it starts. */
   readonly groups: readonly string[];
   /** With a `user`: it keeps CAP_NET_BIND_SERVICE. Only a supervisor can arrange that. */

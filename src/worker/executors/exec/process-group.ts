@@ -2,18 +2,21 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
-import type { Clock, Timer } from '../../../shared/clock.js';
+import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
 import { maskDescriptors } from './descriptors.js';
 import type { ProcessReaper } from './reaper.js';
 import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';
 import { OutputPipes, type WriteEnds } from './output-pipes.js';
 import { withNoNewPrivileges } from './no-new-privileges.js';
 import { parseStartFailure, toStartCommand } from './start-script.js';
+import { hasClaimedDescendants, listGroupRoots } from './stop-scope.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
 const CHECK_MS = 20;
 /** How long to poll after SIGKILL. Without an init process, zombies may never disappear. */
 const KILL_WAIT_MS = 1000;
+/** How often a stop looks for processes whose parent has ended. */
+const ORPHAN_CHECK_MS = 200;
 /** Enough for two paths. */
 const MAX_REPORT_LENGTH = 10_000;
 
@@ -26,8 +29,10 @@ export class ProcessGroup implements ProcessLauncher {
   #ends: WriteEnds | null;
   #child: ChildProcess | null = null;
   #events: ProgramEvents | null = null;
+  /** null until the program has ended. */
   #timer: Timer | null = null;
   #killed = false;
+  #stopScope: Program['stopScope'];
   #input: Writable | null = null;
 
   static async start(reaper: ProcessReaper, clock: Clock): Promise<ProcessGroup> {
@@ -45,6 +50,7 @@ export class ProcessGroup implements ProcessLauncher {
   run(program: Program, events: ProgramEvents): void {
     const { user, mergeOutput } = program;
     this.#events = events;
+    this.#stopScope = program.stopScope;
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
@@ -142,15 +148,26 @@ export class ProcessGroup implements ProcessLauncher {
     const pid = this.#child?.pid;
     if (pid === undefined) return;
     this.#events?.onInterrupted();
-    try {
-      process.kill(-pid, signal);
-      process.kill(-pid, 'SIGCONT');
-    } catch {
-      // ESRCH: no process is left in the group.
+    const isMain = this.#stopScope === 'main' || hasClaimedDescendants(pid);
+    if (isMain && !this.#killed) void this.#signalRoots(pid, signal);
+    else sendSignal(-pid, signal);
+  }
+
+  /** Signals the program, and each other process once its parent has ended. */
+  async #signalRoots(group: number, signal: number): Promise<void> {
+    const signalled = new Set<number>();
+    for (let roots = [group]; this.#child !== null && !this.#killed; ) {
+      for (const pid of roots.filter((each) => !signalled.has(each))) {
+        signalled.add(pid);
+        sendSignal(pid, signal);
+      }
+      await sleep(this.#clock, ORPHAN_CHECK_MS);
+      // Without `ps`, the rest of the group follows the program at once.
+      roots = await listGroupRoots(group).catch(() => (this.#timer === null ? [] : [-group]));
     }
   }
 
-  /** stop() has signalled the whole group already. */
+  /** Pipe readers are not treated differently here. */
   signalRemaining(): void {}
 
   kill(): void {
@@ -193,6 +210,16 @@ export class ProcessGroup implements ProcessLauncher {
     closeSync(this.#ends.stdout);
     closeSync(this.#ends.stderr);
     this.#ends = null;
+  }
+}
+
+/** A negative `pid` is a group. A stopped process must continue to receive the signal. */
+function sendSignal(pid: number, signal: number): void {
+  try {
+    process.kill(pid, signal);
+    process.kill(pid, 'SIGCONT');
+  } catch {
+    // ESRCH: it has ended.
   }
 }
 

@@ -13,12 +13,14 @@
 # A command is a line:
 #   run LENGTH    LENGTH bytes of fields follow, each ended by NUL: the working directory or empty;
 #                 the scratch directory; "UID GID GROUPS..." or empty; oom_score_adj; 1 if stderr
-#                 goes to stdout; the numbers of prctl and capset if it may bind ports below 1024,
+#                 goes to stdout; the stop scope, `all` or `main`;
+#                 the numbers of prctl and capset if it may bind ports below 1024,
 #                 or empty; the number of control groups; their directories; the numbers of unshare
 #                 and mount; the number of read-only directories; their paths; the number of
 #                 variables; NAME=VALUE...; the program; its arguments
 #   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
-#                 from another one (tee, gzip)
+#                 from another one (tee, gzip). With the scope `main`, and below `quorate worker`, a
+#                 process gets it only once its parent has ended
 #   signal_remaining  sends it to those readers now
 #   kill          sends SIGKILL to every process, until none is left
 #   open_input    the next program reads from a pipe. If the worker dies, that program is killed at
@@ -51,6 +53,8 @@ syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
 my ($program, $group, $busy, $killing, $orphaned, $deadline, $poll_interval, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
 # While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
 my ($stop_signal, $deferred_at, @signalled, @deferred) = (0, 0);
+# Whether the stop has left some processes to their parents, and the second of the last look at those.
+my ($stop_scope, $has_spared, $looked_at) = ('all', 0, 0);
 # The current attempt's scratch directory and user. $uid is undefined for the worker's own user.
 my ($scratch, $uid, $gid, @gids);
 # The read end of each open pipe, by name.
@@ -126,17 +130,35 @@ sub readable {
   return select($read_set, undef, undef, 0) > 0;
 }
 
-sub descendants {
-  opendir my $proc, '/proc' or return ();
-  my %children;
+# Returns the pids of the children by parent, and the names by pid.
+sub read_processes {
+  my (%children, %names);
+  opendir my $proc, '/proc' or return {}, {};
   for my $pid (grep { /^\d+$/ } readdir $proc) {
     open my $file, '<', "/proc/$pid/stat" or next;
     local $/;
-    push @{$children{$1}}, $pid if (<$file> // '') =~ /.*\) \S (\d+)/s;
+    (<$file> // '') =~ /\((.*)\) \S (\d+)/s or next;
+    $names{$pid} = $1;
+    push @{$children{$2}}, $pid;
   }
-  my @found = @{$children{$_[0] // $$} || []};
-  for (my $index = 0; $index < @found; $index++) { push @found, @{$children{$found[$index]} || []} }
-  return @found;
+  return \%children, \%names;
+}
+
+# Returns the descendants of a process, but not those of one whose name passes the test $prunes.
+sub descendants {
+  my ($root, $prunes) = @_;
+  my ($children, $names) = read_processes();
+  my @found = $root // $$;
+  for (my $index = 0; $index < @found; $index++) {
+    my $pid = $found[$index];
+    push @found, @{$children->{$pid} || []} unless $prunes && $pid != $$ && $prunes->($names->{$pid});
+  }
+  return @found[1 .. $#found];
+}
+
+# The descendants that the stop signal may reach now. A worker stops its own (stop-scope.ts).
+sub stop_targets {
+  return descendants($_[0], sub { ($stop_scope eq 'main' || $_[0] eq 'quorate-worker') && ($has_spared = 1) });
 }
 
 # Sends a signal. A stopped process must continue to receive it.
@@ -148,6 +170,7 @@ sub send_signal {
 
 sub stop {
   ($stop_signal, @signalled) = @_;
+  $poll_interval = 0.002;
   signal_next();
 }
 
@@ -165,7 +188,7 @@ sub pipe_readers {
 # a broken pipe while it saves its work.
 sub signal_next {
   my %signalled = map { $_ => 1 } @signalled;
-  my @all = grep { !$signalled{$_} } descendants();
+  my @all = grep { !$signalled{$_} } stop_targets();
   return $group && kill($stop_signal, -$group) && respond('interrupted') unless @all || @signalled;
   my %reads = map { $_ => 1 } pipe_readers(@all);
   my @writers = grep { !$reads{$_} } @all;
@@ -175,8 +198,20 @@ sub signal_next {
 
 sub signal_remaining {
   my %signalled = map { $_ => 1 } @signalled;
-  signal_now(grep { !$signalled{$_}++ } map { ($_, descendants($_)) } @deferred);
+  signal_now(grep { !$signalled{$_}++ } map { ($_, stop_targets($_)) } @deferred);
   @deferred = ();
+}
+
+# Signals the processes whose parent has ended since the stop: they are now children of this one.
+sub signal_orphans {
+  $looked_at = time;
+  my %known = map { $_ => 1 } @signalled, @deferred;
+  my @orphans = grep { !$known{$_} } descendants($$, sub { 1 });
+  my %reads = map { $_ => 1 } pipe_readers(@orphans);
+  push @deferred, keys %reads;
+  my @writers = grep { !$reads{$_} } @orphans or return;
+  signal_now(@writers);
+  $poll_interval = 0.002;
 }
 
 # Whether the stop signal has no effect on this process (proc_pid_status(5)).
@@ -211,6 +246,7 @@ sub kill_all {
 sub reap {
   my $pid;
   while (($pid = waitpid -1, 1) > 0) {
+    $looked_at = 0;
     next if $pid != $program;
     respond("exit $?");
     $program = 0;
@@ -219,7 +255,7 @@ sub reap {
   return if !$prctl && $$ != 1 && kill 0, -$group;
   drain(@streams);
   %output = ();
-  ($busy, $killing, $group, $deferred_at) = (0, 0, 0, 0);
+  ($busy, $killing, $group, $deferred_at, $has_spared) = (0, 0, 0, 0, 0);
   @signalled = @deferred = ();
   respond('empty');
 }
@@ -312,7 +348,7 @@ sub clean_up_and_exit {
 }
 
 sub run {
-  (my $directory, $scratch, my ($user, $oom_score_adj, $merge, $bind_calls, $groups, @rest)) =
+  (my $directory, $scratch, my ($user, $oom_score_adj, $merge), $stop_scope, my ($bind_calls, $groups, @rest)) =
     split /\0/, $_[0], -1;
   ($uid, $gid, @gids) = split ' ', $user;
   pop @rest;
@@ -365,6 +401,8 @@ for (;;) {
   clean_up_and_exit() if $orphaned && !$busy;
   kill_all() if $killing ||= $orphaned && (defined $unwritten || time > $deadline);
   write_input() if $input;
+  # No signal announces an orphan whose parent was not a child of this process.
+  signal_orphans() if $has_spared && !$killing && $looked_at != time;
   if (@signalled && !grep { kill 0, $_ } @signalled) {
     # The readers get some time to process the rest of their input.
     $deferred_at ||= time + 5;

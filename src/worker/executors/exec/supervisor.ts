@@ -165,9 +165,9 @@ export class Supervisor implements ProcessLauncher {
     const calls =
       program.bindsLowPorts && user !== null ? (SYSCALLS[process.arch]?.join(' ') ?? '') : '';
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
-    const { readOnlyPaths = [] } = program;
+    const { readOnlyPaths = [], stopScope = 'all' } = program;
     const mounts = [MOUNT_SYSCALLS[process.arch] ?? '', readOnlyPaths.length, ...readOnlyPaths];
-    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, calls, groups.length, ...groups, ...mounts, variables.length, ...variables, ...argv].join('\0')}\0`;
+    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, stopScope, calls, groups.length, ...groups, ...mounts, variables.length, ...variables, ...argv].join('\0')}\0`;
     if (program.hasChannel) this.#stdin.write('open_channel\n');
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }

@@ -473,7 +473,7 @@ function planService(
   const { notes, warnings } = describePorts(replica, parsed);
   if (existing) warnings.push(...listImageVolumeWarnings(existing, parsed.template));
   const isNew = current === undefined || existing?.isRemoving;
-  if (!isNew && !replacesInstances) notes.push(...describeTag(parsed));
+  if (existing && !isNew && !replacesInstances) notes.push(...describeTag(existing));
   const fields = isNew
     ? diff(null, keyFiles(definition), SERVICE_SHAPE)
     : [

@@ -404,6 +404,7 @@ function parseBeforeRollout(
     volumes = [],
     devices: _,
     hostname: _name,
+    containerLabels: _labels,
     ...shared
   } = definition;
   if (beforeRollout === undefined) return undefined;

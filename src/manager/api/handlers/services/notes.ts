@@ -2,7 +2,7 @@
 import { findEligibleNodes, type ObservedInstance } from '../../../../cluster/queries/services.js';
 import { isWildcardAddress } from '../../../../model/addresses.js';
 import type { NodeId } from '../../../../model/ids.js';
-import { type Service, toInstanceSpec, toPortKind } from '../../../../model/service.js';
+import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -63,14 +63,16 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
 }
 
 /** For a service whose instances stay: its tag may have moved, which only a node could see. */
-export function describeTag({
-  settings: { id },
-  template: {
-    task: { run },
-  },
-}: ParsedService): Remarks['notes'] {
-  if (run.type !== 'container' || run.pull !== 'always' || run.image.includes('@')) return [];
-  const text = `apply has not checked whether the tag of ${run.image} has moved: quorate services restart ${id} pulls and deploys it`;
+export function describeTag(service: Service): Remarks['notes'] {
+  const { template, localImages } = getVersion(service);
+  const { run } = template.task;
+  if (run.type !== 'container' || run.image.includes('@')) return [];
+  if (run.pull !== 'always' && localImages === undefined) return [];
+  const remedy =
+    run.pull === 'always'
+      ? `quorate services restart ${service.id} pulls and deploys it`
+      : 'to deploy a new build, give it a new tag';
+  const text = `apply has not checked whether the tag of ${run.image} has moved: ${remedy}`;
   return [{ code: 'tagNotChecked', text }];
 }
 

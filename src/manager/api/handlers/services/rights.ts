@@ -1,7 +1,7 @@
 import { findOutOfScope, inScope } from '../../../../model/scope.js';
 import { type Service, type ServiceVersion, toInstanceSpec } from '../../../../model/service.js';
 import type { Replica } from '../../../replica/replica.js';
-import { type Caller, outOfScope } from '../../access/roles.js';
+import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
 import { serviceNotFound } from '../errors.js';
 import { checkRoute } from './definition.js';
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
@@ -9,7 +9,7 @@ import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { CommandOf } from '../../../../model/command.js';
 import { allows } from '../../../../model/permissions.js';
-import { fieldError } from '../../../../protocol/errors.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 
 /** Throws serviceNotFound also for the service of another team. */
 export function requireVisibleService(
@@ -22,7 +22,7 @@ export function requireVisibleService(
   return service;
 }
 
-/** Throws unless the caller may use the route and the volumes of a stored version. */
+/** Throws unless the caller may use the route, labels and volumes of a stored version. */
 export function checkVersionRights(
   replica: Replica,
   service: Service,
@@ -30,6 +30,8 @@ export function checkVersionRights(
   caller: Caller | null,
 ): void {
   if (version.settings.route !== null) checkRoute(replica, version.settings.route, caller);
+  const denial = checkContainerLabels(version.template.task.run, caller);
+  if (denial !== null) throw new QuorateError('permissionDenied', denial);
   const foreign = findOutOfScope(caller?.queues, toInstanceSpec(service, version));
   if (caller !== null && foreign !== null) throw outOfScope(caller, foreign);
 }

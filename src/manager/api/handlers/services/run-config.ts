@@ -13,6 +13,7 @@ import {
 import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+import { listTmpfsTargets } from '../../../../model/options/engine.js';
 
 const MAX_FILES_BYTES = 128 << 10;
 /** Names without control characters, none of which is `.` or `..`. */
@@ -71,6 +72,7 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
       ...mounted.filter((each) => !around.includes(each)),
     ]
       .flatMap((each) => each.target ?? [])
+      .concat(listTmpfsTargets(definition))
       .find((each) => isWithin(target, each) || isWithin(each, target));
     if (other !== undefined) fail(`it overlaps ${other}: choose another path`, 'target');
     if ((content === undefined) === (secret === undefined))

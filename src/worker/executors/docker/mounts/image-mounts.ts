@@ -25,6 +25,7 @@ export interface ImageMountOptions extends ImageSource {
   readonly user: string | null;
   readonly volumes: readonly Mount[];
   readonly mounts: readonly Mount[];
+  readonly tmpfsTargets: readonly string[];
   readonly policy: ContainerPolicy;
   readonly execUser: UserIds | null;
   /** It has its volumes read-only, but prepares them for the instance that follows. */
@@ -53,7 +54,7 @@ export async function prepareMounts(
   for (const target of new Set(paths.sort())) {
     const outer = innermostFirst.find((each) => isWithin(target, each.target));
     const name = outer && posix.relative(outer.target, target);
-    if (!outer || !name) continue;
+    if (!outer || !name || options.tmpfsTargets.includes(target)) continue;
     const isVolume = volumes.includes(outer);
     if (fills(outer) && (await inspectPath(outer, name, null)) !== 'unsafe')
       await inTurn(outer.source, () => fill(options, outer, target));

@@ -41,12 +41,18 @@ export async function prepareLateMounts(
   return { targets, prefix, links: { source, target: LINKS_TARGET, readOnly: true } };
 }
 
+/** Returns a target as the engine must get it. */
+export const toLateTarget = (late: LateMounts | null, target: string): string =>
+  late?.targets.some((each) => isWithin(target, each))
+    ? late.prefix + posix.resolve(target)
+    : target;
+
 /** Returns all mounts of a container as the engine must get them. */
 export function withLateMounts(late: LateMounts | null, mounts: Mount[]): Mount[] {
   if (late === null) return mounts;
-  const redirect = (mount: Mount): Mount =>
-    late.targets.some((target) => isWithin(mount.target, target))
-      ? { ...mount, target: late.prefix + posix.resolve(mount.target) }
-      : mount;
+  const redirect = (mount: Mount): Mount => ({
+    ...mount,
+    target: toLateTarget(late, mount.target),
+  });
   return [late.links, ...mounts.map(redirect)];
 }

@@ -15,7 +15,7 @@ import { createParents } from './volume-files.js';
 export async function createMountPoints(
   docker: DockerClient,
   volume: Mount,
-  mounts: readonly Pick<Mount, 'source' | 'target'>[],
+  mounts: readonly { readonly source?: string; readonly target: string }[],
   createWriter: (volume: Mount) => Promise<string>,
 ): Promise<void> {
   const moved = { ...volume, target: HELPER_TARGET };
@@ -27,7 +27,7 @@ export async function createMountPoints(
       (error: NodeJS.ErrnoException) => error.code,
     );
     if (code !== 'ENOENT') continue;
-    const type = (await stat(source)).isDirectory() ? 'directory' : 'file';
+    const type = source === undefined || (await stat(source)).isDirectory() ? 'directory' : 'file';
     const id = await createWriter(moved);
     try {
       await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: moved }]);

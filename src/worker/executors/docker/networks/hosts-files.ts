@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto';
 import { lookup } from 'node:dns/promises';
 import { constants, existsSync, mkdtempSync } from 'node:fs';
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
@@ -22,7 +23,8 @@ export interface HostsFilesOptions {
 /**
  * The files that containers mount as /etc/hosts: one for each service of an application, and one for
  * its other tasks. They have what the engine does not know: services on other nodes, programs, and
- * which instances are healthy. Writes must not overlap.
+ * which instances are healthy. The engine adds no `extraHosts` to a mounted file, so containers with
+ * those get a file that has them. Writes must not overlap.
  */
 export class HostsFiles {
   readonly #options: HostsFilesOptions;
@@ -45,10 +47,16 @@ export class HostsFiles {
     application: string,
     service: string | null,
     healthy: readonly Pick<HostEntry, 'name' | 'host'>[],
+    extra: readonly Pick<HostEntry, 'name' | 'host'>[] = [],
   ): Promise<string> {
     const directory = this.#options.hostsDir ?? this.#openTemporary();
-    const path = join(directory, `${application}@${service ?? ''}`);
-    const entries = this.#entries.get(application);
+    const extraLines = extra.map(toLine).join('');
+    const suffix =
+      extraLines && `@${createHash('sha256').update(extraLines).digest('hex').slice(0, 16)}`;
+    const path = join(directory, `${application}@${service ?? ''}${suffix}`);
+    const isWanted = ({ name }: Pick<HostEntry, 'name'>) =>
+      !extra.some((each) => each.name === name);
+    const entries = this.#entries.get(application)?.filter(isWanted);
     await mkdir(directory, { recursive: true });
     const file = await open(path, constants.O_RDWR | constants.O_CREAT);
     try {
@@ -56,8 +64,9 @@ export class HostsFiles {
       const [known = ''] = before.split(HEALTHY_HEADING);
       const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
       const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
-      const head = remote === undefined && known !== '' ? [known] : [LOCAL_LINES, ...lines];
-      const tail = healthy.map(({ name, host }) => `${host} ${name}\n`);
+      const head =
+        remote === undefined && known !== '' ? [known] : [LOCAL_LINES, extraLines, ...lines];
+      const tail = healthy.filter(isWanted).map(toLine);
       // A mount would not follow a rename, and after a truncation a reader could find no names.
       const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
       if (text === before) return path;
@@ -86,6 +95,8 @@ export class HostsFiles {
     return this.#temporary;
   }
 }
+
+const toLine = ({ name, host }: Pick<HostEntry, 'name' | 'host'>): string => `${host} ${name}\n`;
 
 /** A node may advertise a name. While that does not resolve, its line of `before` is kept. */
 async function formatLine({ name, host }: HostEntry, before: string): Promise<string> {

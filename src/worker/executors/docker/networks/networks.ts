@@ -6,7 +6,10 @@ import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
 import { PolicyError } from '../policy.js';
 import { type NetworkUse, ServiceAddresses } from './service-addresses.js';
-import { getLowerHalf, getMiddle } from './subnets.js';
+import { getFirstHost, getLowerHalf, getMiddle } from './subnets.js';
+import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
+import type { ContainerRun } from '../../../../model/model.js';
+import type { InstanceOptions } from '../../../../model/service.js';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';
@@ -44,9 +47,15 @@ export interface NetworkMembership {
 
 interface Member {
   readonly application: string;
+  readonly network: string;
   /** null unless it is an instance. */
   readonly service: string | null;
   readonly addresses: ServiceAddresses;
+  readonly extraHosts: readonly string[];
+  readonly version: number;
+  readonly stopsFirst: boolean;
+  /** What `host-gateway` stands for, once that was needed. */
+  gateway?: string;
   healthyAddress: string | null;
 }
 
@@ -121,13 +130,23 @@ export class ApplicationNetworks {
     clusterId: string,
     application: string,
     service: string | null,
-    hostname: string | null,
+    { hostname = null, extraHosts = [] }: Pick<ContainerRun, 'hostname' | 'extraHosts'> = {},
+    { version = 0, stopsFirst = false }: Partial<InstanceOptions> = {},
   ): NetworkMembership {
     const name = `quorate-${application}-${hash(clusterId).slice(0, 8)}`;
     const writeFiles = (): Promise<void> => this.#writeFiles((each) => each === application);
-    const addresses = this.#addresses.get(name) ?? new ServiceAddresses();
+    const addresses = this.#addresses.get(name) ?? new ServiceAddresses(this.#worker);
     this.#addresses.set(name, addresses);
-    const member: Member = { application, service, addresses, healthyAddress: null };
+    const member: Member = {
+      application,
+      service,
+      addresses,
+      extraHosts,
+      version,
+      stopsFirst,
+      healthyAddress: null,
+      network: name,
+    };
     const handOver = (): Promise<void> => {
       this.#unsettled.add(name);
       return this.#tryChange(() => this.#settle());
@@ -142,7 +161,7 @@ export class ApplicationNetworks {
           membership.address = null;
           if (service !== null) {
             const use = await this.#findUse(name, subnet);
-            membership.address = await addresses.take(this.#worker.nodeId, service, use);
+            membership.address = await addresses.take(service, use);
             // The others must avoid a new instance before the engine announces it.
             await writeFiles();
           }
@@ -200,7 +219,8 @@ export class ApplicationNetworks {
   async #writeFiles(isWanted: (application: string) => boolean): Promise<void> {
     const readers = new Map<string, Member>();
     for (const each of this.#members.values())
-      if (isWanted(each.application)) readers.set(`${each.application} ${each.service}`, each);
+      if (isWanted(each.application))
+        readers.set(`${each.application} ${each.service} ${each.extraHosts}`, each);
     for (const reader of readers.values()) await this.#writeFile(reader);
   }
 
@@ -210,7 +230,9 @@ export class ApplicationNetworks {
    * service is left to the engine, because an instance that starts may listen on its name, or check
    * itself by it.
    */
-  #writeFile({ application, service }: Member): Promise<string> {
+  async #writeFile(reader: Member): Promise<string> {
+    const { application, service } = reader;
+    const extra = await this.#resolveExtraHosts(reader);
     const others = [...this.#members.values()].filter(
       (each) => each.application === application && each.service !== service,
     );
@@ -223,7 +245,25 @@ export class ApplicationNetworks {
     const healthy = entries.flatMap(({ name, host }) =>
       host !== null && overridden.has(name) ? { name, host } : [],
     );
-    return this.#files.write(application, service, healthy);
+    return this.#files.write(application, service, healthy, extra);
+  }
+
+  async #resolveExtraHosts(member: Member) {
+    const entries = member.extraHosts.map(splitEntry);
+    if (entries.some(([, host]) => host === HOST_GATEWAY))
+      member.gateway ??= await this.#findHostGateway(member.network);
+    return entries.map(([name, host]) => ({
+      name,
+      host: host === HOST_GATEWAY ? (member.gateway as string) : host,
+    }));
+  }
+
+  /** Docker takes the gateway of its default network. Podman's exists only while that is in use. */
+  async #findHostGateway(network: string): Promise<string> {
+    const usual = this.#isPodman ? undefined : await this.#findRange('bridge');
+    const range = usual ?? (await this.#findRange(network));
+    if (range?.Subnet === undefined) throw new Error(`network ${network} has no gateway`);
+    return range.Gateway || getFirstHost(range.Subnet);
   }
 
   #enqueue<Result>(change: () => Promise<Result>): Promise<Result> {
@@ -241,10 +281,17 @@ export class ApplicationNetworks {
 
   async #findUse(name: string, subnet: string): Promise<NetworkUse> {
     const containers = await this.#docker.list(`${NETWORK_LABEL}=${name}`);
-    const members = [...this.#members].flatMap(([each, { service, healthyAddress }]) =>
-      each.name === name
-        ? { service, address: each.address, isHealthy: healthyAddress !== null }
-        : [],
+    const members = [...this.#members].flatMap(
+      ([each, { service, version, stopsFirst, healthyAddress }]) =>
+        each.name === name
+          ? {
+              service,
+              version,
+              stopsFirst,
+              address: each.address,
+              isHealthy: healthyAddress !== null,
+            }
+          : [],
     );
     return { subnet, containers, members };
   }
@@ -273,8 +320,12 @@ export class ApplicationNetworks {
 
   /** The IPv4 subnet of a network, if that exists. */
   async #findSubnet(name: string): Promise<string | undefined> {
+    return (await this.#findRange(name))?.Subnet;
+  }
+
+  async #findRange(name: string) {
     const network = await this.#docker.inspectNetwork(name);
-    return network?.IPAM?.Config?.find(({ Subnet }) => Subnet?.includes('.'))?.Subnet;
+    return network?.IPAM?.Config?.find(({ Subnet }) => Subnet?.includes('.'));
   }
 
   /** Returns the subnet of the network. */

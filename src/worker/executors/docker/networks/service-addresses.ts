@@ -5,7 +5,8 @@ import {
   flushArpCaches,
   type NetworkNamespace,
 } from './namespaces.js';
-import { chooseAddress, isInUpperHalf } from './subnets.js';
+import { chooseAddress, isInUpperHalf, sortAddresses } from './subnets.js';
+import { AddressMoves } from './address-moves.js';
 
 /** On a container, the IP address that its worker has chosen, or nothing. */
 export const ADDRESS_LABEL = 'quorate.address';
@@ -22,8 +23,13 @@ export interface NetworkUse {
     readonly service: string | null;
     readonly address: string | null;
     readonly isHealthy: boolean;
+    readonly version: number;
+    readonly stopsFirst: boolean;
   }[];
 }
+
+/** The addresses have the same holder, or none. */
+type Mover = (addresses: readonly string[], to: NetworkNamespace) => Promise<void>;
 
 /**
  * The IP addresses of the services in one network. An address stays with its service, because
@@ -35,20 +41,28 @@ export class ServiceAddresses {
   readonly #owners = new Map<string, string>();
   /** By `SERVICE ADDRESS` of a healthy instance, one of the service's addresses that it has. */
   readonly #listed = new Map<string, string>();
+  /** By service. */
+  readonly #moves = new Map<string, AddressMoves>();
+  readonly #worker: { readonly nodeId: string };
+
+  constructor(worker: { readonly nodeId: string }) {
+    this.#worker = worker;
+  }
 
   /**
    * Returns the address for a new instance, which no container has. Returns null if the service or
    * the subnet is at its limit: the engine then chooses one, which the service does not keep.
    */
-  async take(nodeId: string, service: string, use: NetworkUse): Promise<string | null> {
+  async take(service: string, use: NetworkUse): Promise<string | null> {
     const namespaces = await this.#inspect(use);
     const taken = listTaken(use, namespaces, /exited|stopped|removing/);
     for (const [address, owner] of this.#owners) if (owner !== service) taken.add(address);
-    const address = chooseAddress(use.subnet, `${nodeId} ${service}`, taken);
+    const address = chooseAddress(use.subnet, this.#toKey(service), taken);
     if (address === null) return null;
     const instances = use.members.filter((each) => each.service === service).length;
     if (this.#owners.has(address)) await flushArpCaches(namespaces);
-    else if (this.#listOwn(service).length >= instances + MAX_SPARE_ADDRESSES) return null;
+    else if (this.#listOwn(service, use.subnet).length >= instances + MAX_SPARE_ADDRESSES)
+      return null;
     this.#owners.set(address, service);
     return address;
   }
@@ -59,41 +73,64 @@ export class ServiceAddresses {
   }
 
   /**
-   * Gives each unused address to a healthy instance of its service, and a spare one to each healthy
+   * Moves addresses by the rules of address-moves.ts, and then gives a spare one to each healthy
    * instance that has none of the service's addresses. Rejects if that fails.
    */
   async handOver(use: NetworkUse): Promise<void> {
     const namespaces = await this.#inspect(use);
-    // A container that could not start stays `created` until it is removed.
-    const taken = listTaken(use, namespaces, /created|exited|stopped|removing/);
     let hasChanged = false;
-    const move = async (address: string, to: NetworkNamespace): Promise<void> => {
-      const from = findHolder(namespaces, address);
-      await changeAddress('add', address, to);
+    const move: Mover = async (addresses, to) => {
+      const from = findHolder(namespaces, addresses[0] ?? null);
+      const change = (action: 'add' | 'delete', namespace: NetworkNamespace) =>
+        Promise.all(addresses.map((each) => changeAddress(action, each, namespace)));
       hasChanged = true;
-      to.addresses.push(address);
+      await change('add', to);
+      to.addresses.push(...addresses);
       if (from === undefined) return;
-      await changeAddress('delete', address, from);
-      from.addresses = from.addresses.filter((each) => each !== address);
+      await change('delete', from);
+      from.addresses = from.addresses.filter((each) => !addresses.includes(each));
     };
     try {
-      for (const [address, owner] of this.#owners) {
-        const successor = use.members.findLast((each) => each.service === owner && each.isHealthy);
-        if (taken.has(address) || successor === undefined) continue;
-        const namespace = findHolder(namespaces, successor.address);
-        if (namespace === undefined) throw new Error(`it sees no process of service ${owner}`);
-        await move(address, namespace);
-      }
+      for (const service of new Set(this.#owners.values()))
+        await this.#spread(service, use, namespaces, move);
       await this.#reuseSpares(use, namespaces, move);
     } finally {
       if (hasChanged) await flushArpCaches(namespaces);
     }
   }
 
-  async #reuseSpares(
-    { members }: NetworkUse,
+  async #spread(
+    service: string,
+    use: NetworkUse,
     namespaces: readonly NetworkNamespace[],
-    move: (address: string, to: NetworkNamespace) => Promise<void>,
+    move: Mover,
+  ): Promise<void> {
+    const moves = this.#moves.get(service) ?? new AddressMoves();
+    this.#moves.set(service, moves);
+    const all = this.#listOwn(service, use.subnet);
+    const members = use.members.filter((each) => each.service === service);
+    for (;;) {
+      // A container that could not start stays `created` until it is removed.
+      const taken = listTaken(use, namespaces, /created|exited|stopped|removing/);
+      const unused = all.filter((each) => !taken.has(each));
+      const holders = members.flatMap(({ address, ...member }) => {
+        const namespace = findHolder(namespaces, address);
+        if (address === null || namespace === undefined) return [];
+        const held = all.filter((each) => namespace.addresses.includes(each));
+        return { ...member, address, namespace, held };
+      });
+      const next = moves.next(all, unused, holders);
+      if (next === null && unused.length > 0 && members.some(({ isHealthy }) => isHealthy))
+        throw new Error(`it sees no process of service ${service}`);
+      if (next === null) return;
+      await move(next.addresses, next.to.namespace);
+    }
+  }
+
+  async #reuseSpares(
+    { members, subnet }: NetworkUse,
+    namespaces: readonly NetworkNamespace[],
+    move: Mover,
   ): Promise<void> {
     const findListed = ({ address }: NetworkUse['members'][number]) =>
       [address ?? '', ...(findHolder(namespaces, address)?.addresses ?? [])].find((each) =>
@@ -110,18 +147,23 @@ export class ServiceAddresses {
           .filter((each) => each.service === service)
           .flatMap((each) => findHolder(namespaces, each.address)?.addresses ?? []);
         const listed = members.map(findListed);
-        const newest = this.#listOwn(service).findLast(
+        const newest = this.#listOwn(service, subnet).findLast(
           (each) => held.includes(each) && !listed.includes(each),
         );
-        if (newest !== undefined) await move(newest, namespace);
+        if (newest !== undefined) await move([newest], namespace);
       }
       this.#listed.set(`${service} ${address}`, findListed(member) ?? (address as string));
     }
   }
 
-  /** Oldest first. */
-  #listOwn(service: string): string[] {
-    return [...this.#owners].flatMap(([address, owner]) => (owner === service ? address : []));
+  #toKey(service: string): string {
+    return `${this.#worker.nodeId} ${service}`;
+  }
+
+  /** Oldest first, also after a restart of the worker. */
+  #listOwn(service: string, subnet: string): string[] {
+    const own = [...this.#owners].flatMap(([address, owner]) => (owner === service ? address : []));
+    return sortAddresses(subnet, this.#toKey(service), own);
   }
 
   /** Also learns which addresses an earlier process of the worker has given out. */

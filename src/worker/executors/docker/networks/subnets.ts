@@ -16,12 +16,27 @@ export function getMiddle(subnet: string, offset: number): string {
   return bytes.join('.');
 }
 
+/** The default gateway. */
+export const getFirstHost = (subnet: string): string => getMiddle(subnet, 1 - countHalf(subnet));
+
 const countHalf = (subnet: string): number => 2 ** (31 - Number(subnet.split('/')[1]));
 
 export function isInUpperHalf(subnet: string, address: string): boolean {
   const half = new BlockList();
   half.addRange(getMiddle(subnet, 0), getMiddle(subnet, countHalf(subnet) - 1));
   return half.check(address);
+}
+
+const toOffset = (key: string): number => createHash('sha256').update(key).digest().readUInt32BE();
+const toNumber = (address: string): number =>
+  Buffer.from(address.split('.').map(Number)).readUInt32BE();
+
+/** Sorts addresses of the upper half in the order in which `chooseAddress` gives them out. */
+export function sortAddresses(subnet: string, key: string, addresses: readonly string[]): string[] {
+  const count = countHalf(subnet) - 1;
+  const first = toNumber(getMiddle(subnet, toOffset(key) % count));
+  const toStep = (address: string): number => (toNumber(address) - first + count) % count;
+  return addresses.toSorted((a, b) => toStep(a) - toStep(b));
 }
 
 /** The first free address of the upper half, in an order that `key` decides; or null if it is full. */
@@ -32,7 +47,7 @@ export function chooseAddress(
 ): string | null {
   // The last address is for broadcasts.
   const count = countHalf(subnet) - 1;
-  const offset = createHash('sha256').update(key).digest().readUInt32BE();
+  const offset = toOffset(key);
   for (let step = 0; step < count; step++) {
     const address = getMiddle(subnet, (offset + step) % count);
     if (!taken.has(address)) return address;

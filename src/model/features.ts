@@ -1,0 +1,46 @@
+/**
+ * A worker ignores the fields of an assignment that its release does not know. So it declares its
+ * *features* when it registers, and a task is placed only where all that it needs are declared.
+ */
+import type { ProgramOptions, WorkflowRun } from './model.js';
+import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
+
+/** The features of this build. `subject` is how `explain` names one. */
+export const FEATURES = {
+  engineOptions: { release: '0.6.0', subject: 'the options of this container' },
+  stopScope: { release: '0.6.0', subject: 'stopScope' },
+} as const;
+export type Feature = keyof typeof FEATURES;
+
+/** The part of a task's `run` that matters for placement. Every stored run is one. */
+export type RunKind =
+  | WorkflowRun
+  | ({ readonly type: 'exec' } & Partial<Pick<ProgramOptions, 'stopScope'>>)
+  /** `toRunKind` replaces the options by the grants that they need. */
+  | ({ readonly type: 'container'; readonly grants?: readonly string[] } & EngineOptions)
+  | { readonly type: 'handler'; readonly name: string };
+
+/** The grants that a run needs, or null if it has no option for the engine at all. */
+export function findGrants(run: RunKind): readonly string[] | null {
+  if (run.type !== 'container') return null;
+  if (run.grants !== undefined) return run.grants;
+  return ENGINE_OPTION_NAMES.some((name) => name in run) ? listGrants(run) : null;
+}
+
+/** PERF: shared, because each placement asks. */
+const NO_FEATURES: readonly Feature[] = [];
+
+export function listFeatures({ run }: { readonly run: RunKind }): readonly Feature[] {
+  let features = NO_FEATURES;
+  if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
+  if (findGrants(run) !== null) features = [...features, 'engineOptions'];
+  return features;
+}
+
+/** A copy that has only what placement reads. */
+export function toRunKind(run: RunKind): RunKind {
+  if (run.type === 'handler') return { type: run.type, name: run.name };
+  if (run.type === 'exec' && run.stopScope) return { type: run.type, stopScope: run.stopScope };
+  const grants = findGrants(run);
+  return grants === null ? { type: run.type } : { type: 'container', grants };
+}

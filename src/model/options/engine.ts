@@ -1,0 +1,185 @@
+/**
+ * The options that a worker passes to its container engine as they are, in the notation of Compose.
+ * Some need a *grant*: a text such as `cap=NET_ADMIN`, which the worker's operator gives to `--grant`.
+ */
+import { option, type Values, type ValueType } from './option.js';
+import { adjust, boolean, list, map, type MapOf, sortedKeys, text } from './types.js';
+
+const CAPABILITY = '[A-Za-z_]{3,32}';
+const DEVICE = '/dev/[^:\\s]{1,255}';
+const GROUP = '\\w[\\w.-]{0,63}';
+const LABEL = '\\w[\\w./@:\\[\\]-]{0,254}';
+const SYSCTL = '[a-z]+\\.[\\w./-]{1,128}';
+const GRANT = new RegExp(
+  `^(privileged|cap=${CAPABILITY}|device=${DEVICE}|group=${GROUP}|label=(${LABEL}\\*?|\\*)|sysctl=${SYSCTL})$`,
+);
+
+/** In `extraHosts`, the address at which a container reaches its node. */
+export const HOST_GATEWAY = 'host-gateway';
+const OCTET = '(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)';
+const IPV6 = '([\\da-fA-F]{0,4}:){2,7}[\\da-fA-F.]{0,15}';
+const EXTRA_HOST = `\\w[\\w.-]{0,252}[:=](${HOST_GATEWAY}|(${OCTET}\\.){3}${OCTET}|${IPV6}|\\[${IPV6}\\])`;
+const TMPFS_FLAG = '(size=\\d+[kmgKMG%]?|mode=[0-7]{3,5}|[ug]id=\\d+|r[ow]|(no)?exec|nosuid|nodev)';
+
+/** At most 64 texts. Unlike a pattern in the schema, its error shows the notation. */
+const listOf = (pattern: string, expected: string, normalize = (value: string) => value) => {
+  const valid = new RegExp(`^${pattern}$`);
+  const item: ValueType<string, string> = {
+    ...text({ maxLength: 1024 }),
+    check: (value) => (valid.test(value) ? null : { path: [], reason: `expected ${expected}` }),
+    toStored: normalize,
+  };
+  return list(item, 64);
+};
+
+/** A text that YAML may have read as another type. */
+const textOr = <Other>(schema: object, ...others: object[]): ValueType<string | Other, string> => ({
+  schema: { anyOf: [{ type: 'string', ...schema }, ...others] },
+  viewSchema: { type: 'string' },
+  toStored: String,
+  format: String,
+});
+const WHOLE_NUMBER = { type: 'integer', minimum: -1, maximum: Number.MAX_SAFE_INTEGER };
+
+const normalizeCapability = (name: string): string => name.toUpperCase().replace(/^CAP_/, '');
+const CAPABILITIES = listOf(CAPABILITY, 'a capability, such as NET_ADMIN', normalizeCapability);
+
+const LABEL_VALUE = textOr<number | boolean>({ maxLength: 4096 }, WHOLE_NUMBER, boolean.schema);
+const LABELS: ValueType<MapOf<string | number | boolean>, MapOf<string>> = {
+  ...adjust(map(`^${LABEL}$`, LABEL_VALUE, 128), sortedKeys),
+  check(labels) {
+    const name = Object.keys(labels).find(isReservedLabel);
+    const reason = 'the labels quorate.* belong to the worker: choose another name';
+    return name === undefined ? null : { path: [name], reason };
+  },
+};
+const isReservedLabel = (name: string): boolean => /^quorate\./i.test(name);
+
+const DETAILS = { flag: null, since: 3 } as const;
+
+export const ENGINE_ROWS = {
+  extraHosts: option(
+    listOf(EXTRA_HOST, `NAME:IP or NAME:${HOST_GATEWAY}`, (host) =>
+      host.replace('=', ':').replace(/[[\]]/g, ''),
+    ),
+    {
+      ...DETAILS,
+      default: [],
+      description: 'Entries for /etc/hosts: NAME:IP, or NAME:host-gateway for the node itself',
+    },
+  ),
+  tmpfs: option(
+    listOf(
+      `(/(?!\\.\\.?([/:]|$))[^/:]+)+/?(:${TMPFS_FLAG}(,${TMPFS_FLAG})*)?`,
+      'a path, or one with options as in /run:size=64m,mode=1777. The others are uid, gid, exec, noexec and ro',
+      (entry) => entry.replace(/\/(?=:|$)/, ''),
+    ),
+    {
+      ...DETAILS,
+      default: [],
+      description: 'Directories in memory: PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
+    },
+  ),
+  capDrop: option(CAPABILITIES, {
+    ...DETAILS,
+    default: [],
+    description: 'Capabilities that the container loses, such as NET_RAW or ALL',
+  }),
+  capAdd: option(CAPABILITIES, {
+    ...DETAILS,
+    default: [],
+    description: 'Capabilities that it gains. The worker needs --grant cap=NAME for each',
+  }),
+  devicePaths: option(
+    listOf(
+      `${DEVICE}(:/[^:\\s]+)?(:(rw?m?|wm?|m))?`,
+      'a path in /dev, or SOURCE:TARGET, and then perhaps permissions such as :r',
+    ),
+    {
+      ...DETAILS,
+      default: [],
+      description:
+        'Device files of the node: SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each',
+    },
+  ),
+  sysctls: option(
+    adjust(map(`^${SYSCTL}$`, textOr<number>({ maxLength: 256 }, WHOLE_NUMBER), 64), sortedKeys),
+    {
+      ...DETAILS,
+      default: {},
+      description: 'Kernel parameters by name. The worker needs --grant sysctl=NAME for each',
+    },
+  ),
+  groupAdd: option(
+    list(textOr<number>({ pattern: `^${GROUP}$` }, { ...WHOLE_NUMBER, minimum: 0 }), 64),
+    {
+      ...DETAILS,
+      default: [],
+      description:
+        'Further groups of its user, by name or id. The worker needs --grant group=GROUP for each',
+    },
+  ),
+  containerLabels: option(LABELS, {
+    ...DETAILS,
+    default: {},
+    description:
+      'Its labels in the engine. The worker needs --grant label=NAME for each, and a token that is limited to queues can set none',
+  }),
+  privileged: option(boolean, {
+    ...DETAILS,
+    default: false,
+    description: 'Gives it all capabilities and devices. The worker needs --grant privileged',
+  }),
+};
+
+/** As in a stored run, which omits the defaults. */
+export type EngineOptions = Partial<Values<typeof ENGINE_ROWS>>;
+export const ENGINE_OPTION_NAMES = Object.keys(ENGINE_ROWS) as readonly (keyof EngineOptions)[];
+
+/** Splits an item of `extraHosts`, `tmpfs` or `devicePaths` at its first colon, if it has one. */
+export function splitEntry(entry: string): [first: string, rest: string] {
+  const [first = '', rest = ''] = entry.split(/:(.*)/s);
+  return [first, rest];
+}
+
+export const listTmpfsTargets = ({ tmpfs = [] }: Pick<EngineOptions, 'tmpfs'>): string[] =>
+  tmpfs.map((entry) => splitEntry(entry)[0]);
+
+export const listDeviceSources = ({ devicePaths = [] }: EngineOptions): string[] =>
+  devicePaths.map((entry) => splitEntry(entry)[0]);
+
+/** The grants that a container needs. */
+export const listGrants = (run: EngineOptions): string[] => [
+  ...new Set([
+    ...(run.privileged ? ['privileged'] : []),
+    ...(run.capAdd ?? []).map((name) => `cap=${name}`),
+    ...listDeviceSources(run).map((path) => `device=${path}`),
+    ...Object.keys(run.sysctls ?? {}).map((name) => `sysctl=${name}`),
+    ...(run.groupAdd ?? []).map((group) => `group=${group}`),
+    ...Object.keys(run.containerLabels ?? {}).map((name) => `label=${name}`),
+  ]),
+];
+
+export const GRANT_ADVICE =
+  'expected cap=NAME, device=/dev/PATH, sysctl=NAME, group=GROUP, label=NAME, label=PREFIX* or privileged';
+
+/** Returns a worker's grant as `listGrants` spells it, or null if it is invalid. */
+export function parseGrant(grant: string): string | null {
+  if (!GRANT.test(grant) || isReservedLabel(grant.replace(/^label=/, ''))) return null;
+  return grant.replace(/(?<=^cap=).*/, normalizeCapability);
+}
+
+/** Only labels have a wildcard, because their names contain those of the user's routes. */
+const covers = (given: string, needed: string): boolean =>
+  given === needed ||
+  (given.startsWith('label=') && given.endsWith('*') && needed.startsWith(given.slice(0, -1)));
+
+/** The flags that a worker with the `given` grants lacks, or null. */
+export const findMissingGrantFlags = (
+  needed: readonly string[],
+  given: readonly string[] = [],
+): string | null =>
+  needed
+    .filter((grant) => !given.some((each) => covers(each, grant)))
+    .map((grant) => `--grant ${grant}`)
+    .join(' ') || null;

@@ -1,0 +1,49 @@
+import type { Clock } from '../../../shared/clock.js';
+import type { Mount } from '../../../model/model.js';
+import type { Logger } from '../../../shared/logger.js';
+import type { PortBinding, ResolvedFile, UserIds } from '../../resources/attempt-resources.js';
+import type { Watchdog } from '../watchdog.js';
+import type { DockerClient } from './client.js';
+import type { NetworkMembership } from './networks/networks.js';
+import type { PulledImages } from './pulled-images.js';
+import type { ContainerPolicy } from './policy.js';
+import type { StopMark } from './stop-marks.js';
+
+/** What an attempt needs from its executor. */
+export interface AttemptContext {
+  readonly docker: DockerClient;
+  readonly images: PulledImages;
+  readonly policy: ContainerPolicy;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** The labels by which the worker finds its containers after a restart. */
+  readonly labels: { readonly [label: string]: string };
+  /** Deterministic, so that the engine rejects a second container for the same attempt. */
+  readonly containerName: string;
+  /** Set if its container was told to stop before it was adopted. */
+  readonly stopMark: StopMark | null;
+  readonly isAdoptable: boolean;
+  /** Its instance was restarted in place, so the log of this container is not all its output. */
+  readonly isRestart: boolean;
+  nodeId(): string;
+  /** Environment variables that the task can override. */
+  readonly defaults: { readonly [name: string]: string };
+  /** The limits of each container. `maxMemoryMiB` applies if its task requests no memory. */
+  readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
+  /** Environment variables for its devices and secrets. */
+  readonly variables: { readonly [name: string]: string };
+  readonly ports: readonly PortBinding[];
+  /** null unless it joins the network of an application. */
+  readonly network: NetworkMembership | null;
+  readonly files: readonly ResolvedFile[];
+  /** Fills in the references of a service. */
+  fill(text: string): string;
+  /** Its volumes. The policy for mounts does not apply to them. */
+  readonly volumes: readonly Mount[];
+  /** The user of the node's programs, if it has volumes and that is not the worker's own. */
+  readonly execUser: UserIds | null;
+  /** null unless the attempt is exclusive. */
+  readonly watchdog: Watchdog | null;
+  /** Resolves when the engine responds again. */
+  waitForEngine(): Promise<void>;
+}

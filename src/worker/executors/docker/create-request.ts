@@ -1,0 +1,144 @@
+import { cpus } from 'node:os';
+import { toLocalName } from '../../../model/application.js';
+import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { WriteAccess } from '../../resources/directories.js';
+import { oomScoreAdjFor } from '../../resources/cgroups.js';
+import { toTraceVariables } from '../trace-variables.js';
+import { LEASE_VARIABLE } from '../watchdog.js';
+import { NETWORK_LABEL } from './networks/networks.js';
+import { WRITES_LABEL } from './mounts/writers.js';
+import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
+import { ADDRESS_LABEL } from './networks/service-addresses.js';
+import { toWorkflowVariables } from '../results.js';
+import type { VolumeFile } from './mounts/volume-files.js';
+import type { AttemptContext } from './context.js';
+import { toHostConfig } from './engine-options.js';
+
+/** The smallest limits that Docker accepts. */
+const MIN_MEMORY_MIB = 6;
+const MIN_CPU_MILLIS = 10;
+
+/** What an attempt has prepared for its container. */
+interface CreateOptions {
+  readonly assignment: Assignment;
+  readonly context: AttemptContext;
+  readonly writes: readonly WriteAccess[];
+  readonly resultVariables: { readonly [name: string]: string };
+  readonly lateMounts: LateMounts | null;
+  readonly volumeFiles: readonly VolumeFile[];
+  readonly logConfig: object;
+}
+
+/** RabbitMQ and others keep their data under their host name, so a sole writer's never changes. */
+function getDefaultHostname(
+  { mounts = [], network }: ContainerRun,
+  { assignment, context }: CreateOptions,
+): string {
+  const { instance, application } = assignment;
+  if (instance === undefined || network === 'host') return '';
+  const name = toLocalName(application, instance.service);
+  const isOwn = ({ readOnly, shared }: Mount): boolean => !readOnly && !shared;
+  return [...context.volumes, ...mounts].some(isOwn) ? name : '';
+}
+
+/** The body of the engine's `POST /containers/create`. `run` has passed the policy. */
+export function buildCreateRequest(run: ContainerRun, options: CreateOptions): object {
+  const { assignment, context, writes, resultVariables, lateMounts, volumeFiles, logConfig } =
+    options;
+  const { taskId, epoch, attempt, resources, instance } = assignment;
+  const own = {
+    ...context.variables,
+    ...toTraceVariables(assignment),
+    ...resultVariables,
+    ...toWorkflowVariables(assignment, ''),
+    QUORATE_TASK_ID: taskId,
+    QUORATE_EPOCH: epoch,
+    QUORATE_ATTEMPT: attempt,
+    QUORATE_NODE_ID: context.nodeId(),
+    ...(context.watchdog && { [LEASE_VARIABLE]: context.watchdog.marker }),
+  };
+  const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
+  const memory = Math.max(memoryMiB || context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
+  const bindings: Record<string, object[]> = {};
+  for (const { port, protocol = 'tcp', bindAddress, hostPort } of context.ports) {
+    if (bindAddress === null) continue;
+    const binding = { HostIp: bindAddress, HostPort: String(hostPort) };
+    const key = `${port}/${protocol}`;
+    bindings[key] = [...(bindings[key] ?? []), binding];
+  }
+  const { network } = context;
+  return {
+    Image: run.image,
+    Hostname: run.hostname ?? getDefaultHostname(run, options),
+    ...(network && {
+      NetworkingConfig: {
+        EndpointsConfig: {
+          [network.name]: {
+            Aliases: network.aliases,
+            ...(network.address && { IPAMConfig: { IPv4Address: network.address } }),
+          },
+        },
+      },
+    }),
+    ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
+    // For the engine, one empty string clears the entry point.
+    ...(run.entrypoint == null
+      ? {}
+      : { Entrypoint: run.entrypoint.length === 0 ? [''] : run.entrypoint }),
+    ...(run.command === undefined ? {} : { Cmd: run.command }),
+    Env: Object.entries({ ...context.defaults, ...run.env, ...own }).map(
+      ([name, value]) => `${name}=${value}`,
+    ),
+    WorkingDir: run.cwd ?? '',
+    User: run.user ?? '',
+    ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
+    // The worker checks an instance itself.
+    ...(instance && { Healthcheck: { Test: ['NONE'] } }),
+    // A container inherits the labels of its image, so each one that is read back is always set.
+    Labels: {
+      ...run.containerLabels,
+      ...context.labels,
+      [WRITES_LABEL]: JSON.stringify(writes),
+      [NETWORK_LABEL]: network?.name ?? '',
+      [ADDRESS_LABEL]: network?.address ?? '',
+    },
+    HostConfig: {
+      // Without an init, the program is process 1, and signals without a handler do not end it.
+      Init: run.init ?? CONTAINER_OPTIONS.init,
+      // The limit for memory and swap together. By default the container could use the same
+      // amount of swap in addition.
+      Memory: memory,
+      MemorySwap: memory,
+      ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
+      ...(run.ulimits && {
+        Ulimits: Object.entries(run.ulimits).map(([Name, { soft, hard }]) => ({
+          Name,
+          Soft: soft,
+          Hard: hard,
+        })),
+      }),
+      OomScoreAdj: oomScoreAdjFor(memoryMiB),
+      PidsLimit: context.limits.maxProcesses,
+      // Docker rejects more processors than the machine has.
+      NanoCpus:
+        cpuMillis === 0
+          ? 0
+          : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
+      Mounts: withLateMounts(lateMounts, [
+        ...(run.mounts ?? []),
+        ...context.volumes,
+        ...volumeFiles.map((file) => ({ ...file, readOnly: true })),
+      ]).map(({ source, target, readOnly }) => ({
+        Type: 'bind',
+        Source: source,
+        Target: target,
+        ReadOnly: readOnly,
+      })),
+      ...(run.network == null ? {} : { NetworkMode: run.network }),
+      PortBindings: bindings,
+      ...toHostConfig(run, lateMounts),
+      LogConfig: logConfig,
+    },
+  };
+}

@@ -1,0 +1,43 @@
+/** Translates model/options/engine.ts into the `HostConfig` of Docker's API, which Podman has too. */
+import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+import { splitEntry } from '../../../model/options/engine.js';
+import { type LateMounts, toLateTarget } from './mounts/late-mounts.js';
+
+export function toHostConfig(run: ContainerRun, late: LateMounts | null): object {
+  const { extraHosts, tmpfs, devicePaths, sysctls, groupAdd, privileged } = run;
+  const toTmpfs = (entry: string): [string, string] => {
+    const [target, flags] = splitEntry(entry);
+    const all = new Set([...flags.split(',').filter(Boolean), 'nosuid', 'nodev']);
+    return [toLateTarget(late, target), [...all].join()];
+  };
+  return {
+    ...(extraHosts && { ExtraHosts: extraHosts }),
+    ...(tmpfs && { Tmpfs: Object.fromEntries(tmpfs.map(toTmpfs)) }),
+    ...(devicePaths && { Devices: devicePaths.map(toDevice) }),
+    ...(sysctls && { Sysctls: sysctls }),
+    ...(groupAdd && { GroupAdd: groupAdd }),
+    ...(privileged ? { Privileged: true } : { SecurityOpt: ['no-new-privileges'] }),
+    ...toCapabilities(run),
+  };
+}
+
+function toDevice(entry: string): object {
+  const [source, ...rest] = entry.split(':');
+  return {
+    PathOnHost: source,
+    PathInContainer: rest.find((part) => part.startsWith('/')) ?? source,
+    CgroupPermissions: rest.find((part) => !part.startsWith('/')) ?? 'rwm',
+  };
+}
+
+function toCapabilities(run: ContainerRun): object {
+  const { capAdd = [], capDrop = [], privileged, init = CONTAINER_OPTIONS.init } = run;
+  const [added, dropped] = [new Set(capAdd), new Set(capDrop)];
+  // The engine keeps the container from opening a device file that it has made, but not the
+  // programs of the node, which would find it in a volume.
+  if (!privileged && !added.has('MKNOD') && !added.has('ALL')) dropped.add('MKNOD');
+  // The init needs KILL to pass the stop signal to a program that has changed its user, as the
+  // images of databases do. That adds no right: with SETUID, a process can signal as any user.
+  if (init && dropped.has('ALL') && added.has('SETUID')) added.add('KILL');
+  return { ...(added.size > 0 && { CapAdd: [...added] }), CapDrop: [...dropped] };
+}

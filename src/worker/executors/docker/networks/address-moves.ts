@@ -1,0 +1,84 @@
+/**
+ * Which instance of a service has which of its IP addresses.
+ *
+ * Suppose that nginx has looked up two replicas, at A and B. An update stops the one at A, and the
+ * other gets A in addition. The replacement starts at C, which nginx does not know. Unless it takes A
+ * back, nginx reaches one replica, and none while that is replaced. So, with n instances:
+ *
+ * 1. The addresses of an instance that has ended go to the healthy instance that has the fewest.
+ * 2. A healthy instance with none of the n oldest addresses takes one from an instance that has
+ *    several. It also takes those that arrived with that one, which younger clients may have cached.
+ *
+ * Rule 2 breaks open connections. So it waits during a surge, where rule 1 is about to give each new
+ * instance the addresses of an old one. An instance never loses the address with which it started.
+ */
+
+export interface AddressHolder {
+  /** The address with which its container has started. */
+  readonly address: string;
+  /** The addresses of the service that it has. */
+  readonly held: readonly string[];
+  readonly isHealthy: boolean;
+  readonly version: number;
+  /** Whether an update may stop an instance before its replacement is healthy. */
+  readonly stopsFirst: boolean;
+}
+
+export interface AddressMove<Holder> {
+  readonly addresses: readonly string[];
+  readonly to: Holder;
+}
+
+/** What is remembered about one service. PERF: a few addresses for each instance. */
+export class AddressMoves {
+  /** The addresses of each instance at the last look. */
+  #lastHeld: (readonly string[])[] = [];
+  /** By address, those with which it has left an instance that ended. The latest come last. */
+  readonly #companions = new Map<string, readonly string[]>();
+
+  /**
+   * Returns the next move, or null if all is in place. `all` and `holders` are oldest first, and no
+   * container has the `unused` addresses.
+   */
+  next<Holder extends AddressHolder>(
+    all: readonly string[],
+    unused: readonly string[],
+    holders: readonly Holder[],
+  ): AddressMove<Holder> | null {
+    const waiting = this.#lastHeld.map((held) => held.filter((each) => unused.includes(each)));
+    this.#lastHeld = [...waiting, ...holders.map(({ held }) => held)].filter(([first]) => first);
+    return this.#inherit(unused, holders) ?? this.#share(all, holders);
+  }
+
+  #inherit<Holder extends AddressHolder>([first]: readonly string[], holders: readonly Holder[]) {
+    const [to] = holders
+      .filter(({ isHealthy }) => isHealthy)
+      .reverse()
+      .sort((a, b) => a.held.length - b.held.length);
+    if (first === undefined || to === undefined) return null;
+    const addresses = this.#lastHeld.find((held) => held.includes(first)) ?? [first];
+    for (const each of addresses) {
+      this.#companions.delete(each);
+      this.#companions.set(each, addresses);
+    }
+    return { addresses, to };
+  }
+
+  #share<Holder extends AddressHolder>(all: readonly string[], holders: readonly Holder[]) {
+    const newest = holders.at(-1);
+    const isSurge = !newest?.stopsFirst && holders.some((each) => each.version !== newest?.version);
+    if (isSurge) return null;
+    const oldest = all.slice(0, holders.length);
+    const listOldest = ({ held }: Holder) => oldest.filter((each) => held.includes(each));
+    const to = holders.findLast((each) => each.isHealthy && listOldest(each).length === 0);
+    const from = holders.find((each) => listOldest(each).length > 1);
+    if (to === undefined || from === undefined) return null;
+    const isMovable = (each: string) => each !== from.address && from.held.includes(each);
+    const taken = [...oldest, ...this.#companions.keys()].findLast(
+      (each) => oldest.includes(each) && isMovable(each),
+    ) as string;
+    const companions = this.#companions.get(taken) ?? [];
+    const others = companions.filter((each) => isMovable(each) && !oldest.includes(each));
+    return { addresses: [taken, ...others], to };
+  }
+}

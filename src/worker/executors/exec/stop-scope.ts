@@ -1,0 +1,30 @@
+/** Who gets a stop signal, where supervisor.pl does not decide that. */
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { promisify } from 'node:util';
+import { tryReadFile } from '../../resources/cgroups.js';
+
+/** A process with this name (proc_pid_comm(5)) stops its own children. supervisor.pl has it too. */
+const WORKER_NAME = 'quorate-worker';
+
+/** Keeps the stop signal of the instance that this process belongs to from its descendants. */
+export function claimDescendants(): void {
+  try {
+    writeFileSync('/proc/self/comm', WORKER_NAME);
+  } catch {
+    // This is not Linux.
+  }
+}
+
+export const hasClaimedDescendants = (pid: number): boolean =>
+  tryReadFile(`/proc/${pid}/comm`)?.trim() === WORKER_NAME;
+
+/** The processes of a group whose parent is not in it. Rejects without `ps`. */
+export async function listGroupRoots(group: number): Promise<number[]> {
+  const args = ['-A', '-o', 'pid=', '-o', 'ppid=', '-o', 'pgid='];
+  const { stdout } = await promisify(execFile)('ps', args, { maxBuffer: 1 << 26 });
+  const rows = stdout.split('\n').map((line) => line.trim().split(/\s+/).map(Number));
+  const members = rows.filter(([, , pgid]) => pgid === group);
+  const pids = new Set(members.map(([pid]) => pid));
+  return members.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid as number);
+}

@@ -1,0 +1,91 @@
+/** A worker adopts containers that have had their stop signal. Nothing pauses the reaper here. */
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { RUN_OPTIONS } from '../../src/model/model.js';
+import { systemClock } from '../../src/shared/clock.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { ContainerExecutor } from '../../src/worker/executors/docker/executor.js';
+import { ALLOW_ALL } from '../../src/worker/executors/docker/policy.js';
+import type { RunningAttempt } from '../../src/worker/executors/executor.js';
+import { AttemptOutput } from '../../src/worker/executors/output.js';
+import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
+import t from '../exact-tap.js';
+import { temporary, waitFor } from './cluster.js';
+import { execFileSync } from 'node:child_process';
+
+t.setTimeout(0);
+const REAPER = new URL('../../src/worker/executors/docker/reaper.js', import.meta.url);
+const GATE = 'until [ -e go ]; do sleep 0.1; done';
+const SCRIPTS = {
+  // After the signal it looks as if it had always ignored it.
+  handles: `trap 'trap "" TERM; touch told; ${GATE}; exit 0' TERM; touch handles; sleep 999 & wait`,
+  ignores: `trap '' TERM; touch ignores; ${GATE}`,
+};
+
+t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const createHooks = () => ({ progress() {}, output: new AttemptOutput() });
+  /** The executor of one start of a worker, and the attempts that it has adopted. */
+  const open = async (key: string, start: string) => {
+    const adopted: RunningAttempt[] = [];
+    const executor: ContainerExecutor = new ContainerExecutor({
+      socket: engine.socket,
+      policy: ALLOW_ALL,
+      imageRetentionMs: 0,
+      limits: { maxMemoryMiB: 64, maxProcesses: 64 },
+      hasGpus: () => false,
+      worker: { key, start, isStored: true, hostsDir: null, nodeId: 'n', cluster: null },
+      isNeeded: () => true,
+      onAdopted: ({ assignment }) => adopted.push(executor.start(assignment, createHooks())),
+      onChange() {},
+      clock: systemClock,
+      logger: silentLogger,
+    });
+    await executor.open();
+    return { executor, adopted };
+  };
+
+  for (const sender of ['reaper', 'worker'])
+    await t.test(`exit code 0 after the signal of the ${sender}`, { timeout: 0 }, async (t) => {
+      const source = temporary(t);
+      const untilFile = (name: string) => waitFor(name, () => existsSync(join(source, name)));
+      const first = await open(sender, 'a1');
+      const mounts = [{ source, target: '/in', readOnly: false, shared: true }];
+      const container = {
+        type: 'container',
+        image: IMAGE,
+        network: 'none',
+        cwd: '/in',
+        mounts,
+      } as const;
+      const attempts = Object.entries(SCRIPTS).map(([taskId, script], index) => {
+        const run = { ...container, command: ['sh', '-c', script] };
+        return first.executor.start(
+          { ...RUN_OPTIONS, taskId, epoch: index + 1, attempt: 1, run },
+          createHooks(),
+        );
+      });
+      for (const name in SCRIPTS) await untilFile(name);
+      // The grace is long, so that the speed of the machine does not decide who sees the exit.
+      const dies = `const { ContainerReaper } = await import('${REAPER}');
+        new ContainerReaper('${engine.socket}', 'a1', console, { restartS: 0, graceS: 300 });`;
+      if (sender === 'reaper') execFileSync(process.execPath, ['--input-type=module', '-e', dies]);
+      else for (const each of attempts) each.stop('shutdown', 300_000);
+      await untilFile('told');
+      await waitFor(
+        'both stops',
+        () => !/\d\.a1/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
+      );
+      for (const each of attempts) each.detach?.();
+      await first.executor.close(() => true);
+
+      const second = await open(sender, 'b2');
+      writeFileSync(join(source, 'go'), '');
+      t.match(await Promise.all(second.adopted.map(({ done }) => done)), [
+        { state: 'released', result: { exitCode: 0, error: /told to stop/ } },
+        { state: 'succeeded' },
+      ]);
+      await second.executor.close(() => false);
+    });
+});

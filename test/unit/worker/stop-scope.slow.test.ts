@@ -30,7 +30,7 @@ const FILES = {
     import { writeFileSync } from 'node:fs';
     (await import('${STOP_SCOPE}')).claimDescendants();
     process.on('SIGTERM', () => writeFileSync('stopping', ''));
-    spawn('sleep', ['999']).unref();
+    spawn('sleep', ['999'], { stdio: 'ignore' }).unref();
     spawn('sh', ['work.sh']);`,
   'web.py': `import signal, subprocess
 open("ready", "w")
@@ -91,7 +91,8 @@ for (const isolation of ISOLATION_MODES)
       const stop = await open(t, isolation);
       if (stop === null) return;
       t.match(await stop(['sh', 'server.sh'], 'main'), DONE);
-      t.match(await stop(['sh', 'server.sh'], 'all'), { result: '' }, 'but not by default');
+      const script = ['sh', '-c', 'trap : TERM; sh work.sh'];
+      t.match(await stop(script, 'all'), { result: '' }, 'by default, children get the signal');
       t.match(
         await stop(['sh', '-c', 'sh -c "sh server.sh; :"; :'], 'main'),
         DONE,

@@ -93,6 +93,11 @@ t.test(
       await submit(`t${index}`, { ...options, command: ['sh', '-c', script] });
       const { result } = await client.waitFor(`t${index}`, WAIT);
       const output = result?.error ?? result?.output.trim();
+      if (flags === '--privileged' && output?.includes('unable to apply caps')) {
+        t.throws(() => runPlain(flags, script), { message: /unable to apply caps/ });
+        t.pass(flags, { skip: 'root lacks a capability here, so this engine refuses it to all' });
+        continue;
+      }
       t.match(output, expected, flags);
       t.equal(output, runPlain('network' in options ? flags : `--network none ${flags}`, script));
     }

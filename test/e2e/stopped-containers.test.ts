@@ -46,11 +46,11 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
     return { executor, adopted };
   };
 
-  for (const sender of ['reaper', 'worker'])
+  for (const [sender, start] of Object.entries({ reaper: 'a1', worker: 'a2' }))
     await t.test(`exit code 0 after the signal of the ${sender}`, { timeout: 0 }, async (t) => {
       const source = temporary(t);
       const untilFile = (name: string) => waitFor(name, () => existsSync(join(source, name)));
-      const first = await open(sender, 'a1');
+      const first = await open(sender, start);
       const mounts = [{ source, target: '/in', readOnly: false, shared: true }];
       const container = {
         type: 'container',
@@ -69,13 +69,13 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
       for (const name in SCRIPTS) await untilFile(name);
       // The grace is long, so that the speed of the machine does not decide who sees the exit.
       const dies = `const { ContainerReaper } = await import('${REAPER}');
-        new ContainerReaper('${engine.socket}', 'a1', console, { restartS: 0, graceS: 300 });`;
+        new ContainerReaper('${engine.socket}', '${start}', console, { restartS: 0, graceS: 300 });`;
       if (sender === 'reaper') execFileSync(process.execPath, ['--input-type=module', '-e', dies]);
       else for (const each of attempts) each.stop('shutdown', 300_000);
       await untilFile('told');
       await waitFor(
         'both stops',
-        () => !/\d\.a1/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
+        () => !/\d\.a\d/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
       );
       for (const each of attempts) each.detach?.();
       await first.executor.close(() => true);

@@ -128,10 +128,9 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, '--test-concurrency=2', ...findTests('e2e')],
     env: { TAP_TIMEOUT: '400' },
   },
-  onPodman('podman', ['containers', 'instances', 'images']),
+  onPodman('podman', ['containers', 'instances', 'images', 'engine-options']),
   onPodman('podman-more', [
     'contract',
-    'engine-options',
     'stopped-containers',
     'exclusive',
     'exec',

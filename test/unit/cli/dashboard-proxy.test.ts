@@ -39,6 +39,8 @@ t.test(
     for (const path of ['/v1/overview', '/metrics', '/tasks/../v1/overview', '/%761/overview'])
       isProblem(t, await sendRequest(base, 'GET', path), 'tokenInvalid', /open the address/, path);
     isProblem(t, await enter(`${base}/?login=letmein`), 'tokenInvalid', /open the address/);
+    const unsent = await sendRequest(base, 'GET', '/', undefined, { 'content-length': '1000' });
+    t.equal(unsent.status, 200, 'it does not wait for the body of a stranger');
     const entered = await enter(once);
     t.strictSame([entered.status, entered.headers['set-cookie']], [200, undefined]);
     isProblem(t, await enter(once), 'tokenInvalid', /open the address/, 'used already');

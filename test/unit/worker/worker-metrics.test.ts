@@ -27,6 +27,8 @@ t.test(
     t.equal((await ask('/readyz')).status, 200);
     t.equal((await ask('/v1/tasks')).status, 404);
     t.equal((await ask('/metrics', 'POST')).status, 405);
+    const withBody = await fetch(base, { method: 'POST', body: 'x' });
+    t.equal(withBody.headers.get('connection'), 'close', 'it reads no body');
 
     for (const id of ['a', 'b']) cluster.assign('n1', id, handler('now'));
     cluster.assign('n1', 'c', handler('nobody-has-it'));

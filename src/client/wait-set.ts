@@ -70,7 +70,8 @@ export class WaitSet {
     deadlineAt: number,
     signal: AbortSignal | undefined,
   ): Promise<WaitOutcome> {
-    const { clock } = this.#caller.context;
+    const { context } = this.#caller;
+    const clock = context.clock.exact ?? context.clock;
     if (clock.nowMs() < this.#availableAt) return Promise.resolve('refused');
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();

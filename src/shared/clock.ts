@@ -10,6 +10,8 @@ export interface Clock {
   after(ms: number, call: () => void): Timer;
   /** Calls after the event loop's current work, before timers. The real clock uses setImmediate. */
   soon(call: () => void): void;
+  /** For a test's clock that lets long timers fire late: one that does not, for a caller's timeout. */
+  readonly exact?: Clock;
 }
 
 /** A call that `Clock.after` has planned. */

@@ -55,6 +55,7 @@ export class VirtualClock implements Clock {
       wallMs: () => this.wallMs(),
       after: (ms, call) => this.after(ms, call, ms >= minMs),
       soon: (call) => this.soon(call),
+      exact: this,
     };
   }
 

@@ -247,3 +247,13 @@ t.test('runs that begin one after the other hold few requests', async (t) => {
   await cancel(...ids);
   t.same([...new Set(await sim.wait(Promise.all(runs)))], ['cancelled']);
 });
+
+t.test('a poll ends with the leadership', async (t) => {
+  const { sim } = await open(1);
+  const { leader } = sim;
+  const poll = (body: object) => sim.call(leader, 'pollWaits', { query: { wait: '20s' }, body });
+  const { set } = await sim.wait(poll({}));
+  const held = poll({ set });
+  await sim.wait(leader.replica.handOver());
+  t.same(await sim.wait(held, 100), { set, results: [] });
+});

@@ -171,6 +171,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'twenty edits are debounced into one reindex, through a deploy',
     max: { longestSeconds: 5 },
+    under: { backlog: 'the deploy would pause the edits for longer than their delay' },
     async run({ cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const handlers = { reindex: (edit: number) => effect(`edit ${edit}`) };
       await startWorkers(1, { handlers });

@@ -206,8 +206,9 @@ export class ChunkReader {
       this.#end(body);
     } else if (kind !== KIND.first) throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
     this.#number += 1;
-    const { filter } = this.#source;
-    return filter ? records.filter(([key, value]) => filter(key, value)) : records;
+    const { filter, mapValue } = this.#source;
+    const kept = filter ? records.filter(([key, value]) => filter(key, value)) : records;
+    return mapValue ? kept.map(([key, value]) => [key, mapValue(key, value)]) : kept;
   }
 
   #begin(body: Uint8Array): void {

@@ -154,4 +154,6 @@ export class StorageError extends Error {
 export interface SnapshotSource {
   readonly clusterId: string;
   readonly filter: (key: string, value: Uint8Array) => boolean;
+  /** Replaces the value of a record that is kept. */
+  readonly mapValue?: (key: string, value: Uint8Array) => Uint8Array;
 }

@@ -158,6 +158,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/applications.js'),
     },
     {
+      name: 'secrets',
+      summary: 'list, set, revert or remove the secrets of applications',
+      load: () => import('./commands/secrets.js'),
+    },
+    {
       name: 'volumes',
       summary: 'list, create, move or delete volumes',
       load: () => import('./commands/volumes.js'),

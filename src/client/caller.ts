@@ -127,6 +127,7 @@ export class Caller {
       | 'removeSchedule'
       | 'removeManager'
       | 'removeService'
+      | 'removeSecret'
       | 'deleteVolume',
     id: string,
     notFoundCode: ErrorCode,

@@ -41,6 +41,7 @@ import { TokensApi } from './resources/tokens.js';
 import { ApplicationsApi } from './resources/applications.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
+import { SecretsApi } from './resources/secrets.js';
 
 /** Selects tasks, which must match all given fields. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
@@ -81,6 +82,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly applications: ApplicationsApi;
   /** Named directories whose data outlives a task. */
   readonly volumes: VolumesApi;
+  /** The secrets that the cluster keeps for applications. */
+  readonly secrets: SecretsApi;
   /** The workers that have joined the cluster. */
   readonly nodes: NodesApi;
   /** The members of the Raft cluster. */
@@ -106,6 +109,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.services = new ServicesApi(caller);
     this.applications = new ApplicationsApi(caller);
     this.volumes = new VolumesApi(caller);
+    this.secrets = new SecretsApi(caller);
     this.nodes = new NodesApi(caller, this);
     this.managers = new ManagersApi(caller);
     this.tokens = new TokensApi(caller);

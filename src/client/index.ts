@@ -43,6 +43,7 @@ export type { SchedulesApi } from './resources/schedules.js';
 export type { ServicesApi } from './resources/services.js';
 export type { TokensApi } from './resources/tokens.js';
 export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
+export type { SecretsApi } from './resources/secrets.js';
 export type { VolumesApi } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
 export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';
@@ -84,6 +85,7 @@ export type {
   ServiceSummary,
   ServiceView,
 } from '../protocol/schemas/services.js';
+export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';
 export type { VolumeView } from '../protocol/schemas/volumes.js';
 export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';

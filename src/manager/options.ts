@@ -54,6 +54,8 @@ export type ManagerOptions = NamedFlags & {
   readonly tlsKey?: string | undefined;
   /** Further host names under which the API may be called. */
   readonly allowHost?: readonly string[] | undefined;
+  /** Set by `quorate dev`, whose data needs no backup. */
+  readonly development?: boolean | undefined;
   readonly disableController?: readonly string[] | undefined;
   /** Require a token from every caller of the API. */
   readonly tokens?: boolean | undefined;
@@ -212,6 +214,7 @@ export function parseManagerOptions(options: ManagerOptions): {
     ...(listenProxy && { listenProxy }),
     ...(options.isAlone === true ? { isAlone: true } : {}),
     ...(options.insecure === true ? { insecure: true } : {}),
+    ...(options.development && { isDevelopment: true }),
     ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
     ...(disabledControllers && { disabledControllers }),
     ...(tls || options.tokens === true ? { tokens: true } : {}),

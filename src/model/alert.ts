@@ -10,6 +10,7 @@ export const ALERT_LEVELS = {
   clockSkewed: 'warn',
   flagsDiffer: 'warn',
   controllerDisabled: 'warn',
+  secretsNotBackedUp: 'warn',
   backupFailing: 'bad',
   diskLow: 'warn',
   snapshotTooLarge: 'bad',

@@ -223,6 +223,13 @@ type CommandBody =
       readonly allowOutdated?: boolean;
     }
   | { readonly type: 'deleteVolume'; readonly id: string }
+  | {
+      readonly type: 'setSecrets';
+      readonly application: string;
+      readonly values: readonly (readonly [name: string, value: string])[];
+    }
+  | { readonly type: 'revertSecret'; readonly id: string; readonly version: number }
+  | { readonly type: 'removeSecret'; readonly id: string }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
@@ -282,6 +289,16 @@ interface ApplyManifest {
   readonly singleNode?: true;
   /** Whether it may change a service with a volume that another file without a name has applied. */
   readonly replace: boolean;
+  /** The ids of the secrets that it declares. Each must have a value. */
+  readonly secrets?: readonly string[];
+  readonly registries?: readonly RegistryChange[];
+}
+
+/** Sets an application's login for a registry or, with null, removes it. `secret` is an id. */
+export interface RegistryChange {
+  readonly registry: string;
+  readonly login: { readonly username: string; readonly secret: string } | null;
+  readonly actor: string;
 }
 
 export type ManifestPart = CommandOf<
@@ -421,8 +438,13 @@ export type Outcome =
   | { readonly code: 'haltNeedsOrder'; readonly queue: string }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
-  /** A `handlersOnly` command targets a task or schedule that runs a program or container. */
-  | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
+  /** A `handlersOnly` command targets a task or schedule that runs a program or container, or `usesSecret`. */
+  | {
+      readonly code: 'permissionDenied';
+      readonly kind: 'task' | 'schedule';
+      readonly id: string;
+      readonly usesSecret?: true;
+    }
   /** The command's `scope` does not cover `subject`, such as `queue mail`. */
   | { readonly code: 'outOfScope'; readonly subject: string }
   /** The state would exceed its limit (state/usage.ts). */
@@ -448,6 +470,9 @@ export type Outcome =
   | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'volumeNotFound'; readonly id: string }
   | { readonly code: 'volumeConflict'; readonly id: string; readonly reason: string }
+  | { readonly code: 'secretNotFound'; readonly id: string }
+  | { readonly code: 'secretUnset'; readonly id: string }
+  | { readonly code: 'secretConflict'; readonly id: string; readonly reason: string }
   /** It belongs to another application or file. */
   | {
       readonly code: 'ownerConflict';

@@ -16,6 +16,8 @@ const STATES = {
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
   instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
   volume: ['creating', 'created', 'deleting', 'changed'],
+  secret: ['set', 'reverted', 'changed', 'removed'],
+  registry: ['changed'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
   certificate: ['issued'],
@@ -50,7 +52,13 @@ export const MANAGER_ACTIONS = [
 ] as const;
 export type ManagerAction = (typeof MANAGER_ACTIONS)[number];
 /** The causes of events that are neither a command nor a change of a manager. */
-export const OTHER_ACTIONS = ['voidCommand', 'deadline', 'workflow', 'exec'] as const;
+export const OTHER_ACTIONS = [
+  'voidCommand',
+  'deadline',
+  'workflow',
+  'exec',
+  'setRegistry',
+] as const;
 /** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
   | Exclude<

@@ -4,9 +4,11 @@
  */
 import type { ProgramOptions, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
+import { isSecretId } from './secret.js';
 
 /** The features of this build. `subject` is how `explain` names one. */
 export const FEATURES = {
+  applicationSecrets: { release: '0.6.0', subject: 'the secrets of an application' },
   engineOptions: { release: '0.6.0', subject: 'the options of this container' },
   stopScope: { release: '0.6.0', subject: 'stopScope' },
 } as const;
@@ -30,10 +32,17 @@ export function findGrants(run: RunKind): readonly string[] | null {
 /** PERF: shared, because each placement asks. */
 const NO_FEATURES: readonly Feature[] = [];
 
-export function listFeatures({ run }: { readonly run: RunKind }): readonly Feature[] {
+export function listFeatures({
+  run,
+  options: { secrets },
+}: {
+  readonly run: RunKind;
+  readonly options: { readonly secrets: readonly string[] };
+}): readonly Feature[] {
   let features = NO_FEATURES;
   if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
   if (findGrants(run) !== null) features = [...features, 'engineOptions'];
+  if (secrets.some(isSecretId)) features = [...features, 'applicationSecrets'];
   return features;
 }
 

@@ -1,5 +1,6 @@
 import type { Role } from './access.js';
-import { findOutOfScope, runsOnlyHandlers, type Scope } from './scope.js';
+import { findOutOfScope, runsOnlyHandlers, type Scope, inScope } from './scope.js';
+import { listSecretIds, toSecretOwner } from './secret.js';
 
 /* Who may do what. The API, `apply` and the dashboard all ask these functions. */
 
@@ -46,14 +47,22 @@ export const getRestrictions = ({ role, queues }: Rights): Restrictions => ({
   ...(queues && { scope: queues }),
 });
 
-/** Programs and containers need the role execute, because they can do all that their worker can. */
+/**
+ * Programs and containers need the role execute, because they can do all that their worker can.
+ * A task with a secret of an application needs it for that whole application.
+ */
 export function checkRestrictions(
   { scope, handlersOnly }: Restrictions,
   task: Target,
 ): Denial | null {
   const subject = findOutOfScope(scope, task);
   if (subject !== null) return { code: 'scope', subject };
-  return handlersOnly && !runsOnlyHandlers(task) ? { code: 'role', needs: 'execute' } : null;
+  const [owner] = listSecretIds(task.options).map(toSecretOwner);
+  if (owner !== undefined && !inScope(scope, `${owner}.*`))
+    return { code: 'scope', subject: `application ${owner}, whose secrets it uses` };
+  return handlersOnly && (owner !== undefined || !runsOnlyHandlers(task))
+    ? { code: 'role', needs: 'execute' }
+    : null;
 }
 
 /** Checks a submit or change of a task, workflow or schedule. `rights` is null if tokens are off. */

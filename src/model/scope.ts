@@ -10,7 +10,10 @@ export const MAX_SCOPE_PATTERNS = 32;
 
 type TaskLike = Parameters<typeof queueOf>[0] & {
   readonly own?: { readonly links: TaskLinks | null };
-  readonly options: { readonly volumes?: readonly { readonly name: string }[] | undefined };
+  readonly options: {
+    readonly volumes?: readonly { readonly name: string }[] | undefined;
+    readonly secrets?: readonly string[];
+  };
 };
 
 /** A workflow needs the permissions of all its members. */

@@ -8,6 +8,7 @@ import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
 import { isSoleWriter, volumesOf } from './volume.js';
+import type { SecretPins } from './secret.js';
 
 export const MAX_SERVICES = 1000;
 /** Valid as the host name of a container, and as a name in Traefik. Compose files often use `_`. */
@@ -48,7 +49,7 @@ export const parsePortKind = (kind: string): number | null =>
 export const listPortKinds = ({ ports }: InstanceTemplate): string[] =>
   ports.flatMap((port) => (port.static ? toPortKind(port.static, port.protocol) : []));
 
-/** A file that an instance finds at `target`: a text, or a secret of its worker. */
+/** A file that an instance finds at `target`: a text, or a secret. */
 export type InstanceFile = { readonly target: string } & (
   | { readonly content: string; readonly secret?: never }
   | { readonly secret: string; readonly content?: never }
@@ -282,6 +283,10 @@ export interface ServiceVersion {
   /** The image of each node, if that has no digest: see local-images.ts. */
   readonly localImages?: readonly { readonly nodeId: NodeId; readonly pin: string }[];
   readonly references?: ReferenceValues;
+  /** The versions of its application's secrets, for its instances and its `beforeRollout`. */
+  readonly secrets?: SecretPins;
+  /** The version that was stable at its creation, if both have one template and differ in `secrets`. */
+  readonly rotationOf?: number;
   /** The token that created it, which may see its `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
@@ -481,15 +486,20 @@ export const getDataNodeIds = (service: Service, { template }: ServiceVersion) =
 
 /**
  * The version that is kept at strength during an update, and restored if the update fails; or null.
- * There is none once a new version may have changed a single writer's data.
+ * There is none once a new version may have changed a single writer's data, unless only its secrets
+ * are new.
  */
 export function findFallback(service: Service): ServiceVersion | null {
   const { version, stableVersion, servedVersions, rollout } = service;
   const number = stableVersion ?? servedVersions.findLast((each) => each !== version) ?? version;
   if (rollout.state !== 'progressing' || number === version) return null;
   const fallback = getVersion(service, number);
-  const hasData = isSingleWriter(fallback) || isSingleWriter(getVersion(service));
-  return hasData && service.hasUnstableRun ? null : fallback;
+  const desired = getVersion(service);
+  const isSameProgram =
+    desired.rotationOf === number &&
+    (desired.imageDigest ?? fallback.imageDigest) === fallback.imageDigest;
+  const hasData = isSingleWriter(fallback) || isSingleWriter(desired);
+  return hasData && service.hasUnstableRun && !isSameProgram ? null : fallback;
 }
 
 export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;

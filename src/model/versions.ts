@@ -54,6 +54,8 @@ export const FIRST_VERSION: ClusterVersion = {
  * and the fields of the tables in `Versions`, have their versions there instead.
  */
 export const RULES = {
+  /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
+  applicationSecrets: { since: 3 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
   batchCountsPacks: { since: 3 },
   /** A failed attempt stores the details of its error. */

@@ -20,6 +20,7 @@ import { type RouteName, routes } from './routes.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';
 import * as workflows from './schemas/workflows.js';
 import * as waits from './schemas/waits.js';
+import * as secrets from './schemas/secrets.js';
 import * as volumes from './schemas/volumes.js';
 import { PENDING_FILTERS } from '../model/task-condition.js';
 
@@ -302,6 +303,13 @@ const ROWS = {
     response: services.ServiceViewSchema,
   },
   removeService: { response: RevisionSchema },
+  listSecrets: {
+    query: Query({ consistency: Consistency, application: secrets.ApplicationName }),
+    response: secrets.SecretsResponseSchema,
+  },
+  setSecrets: { body: secrets.SetSecretsBodySchema, response: secrets.SetSecretsResultSchema },
+  revertSecret: { body: secrets.RevertSecretBodySchema, response: secrets.SecretViewSchema },
+  removeSecret: { response: RevisionSchema },
   listVolumes: { query: read, response: volumes.VolumesResponseSchema },
   getVolume: { query: read, response: volumes.VolumeViewSchema },
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },

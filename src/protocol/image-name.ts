@@ -25,6 +25,13 @@ export function splitImageName(image: string): {
   };
 }
 
+/** The host from which an image is pulled, such as `ghcr.io`, or `docker.io` if it names none. */
+export function getRegistry(image: string): string {
+  const [first = ''] = image.split('/');
+  const hasHost = image.includes('/') && /[.:A-Z]|^localhost$/.test(first);
+  return hasHost && first !== 'index.docker.io' ? first : 'docker.io';
+}
+
 /** Returns a validation error, or null for a name such as `alpine` or `ghcr.io/team/app:1.2`. */
 export function validateImageName(image: string): string | null {
   const shown = JSON.stringify(image.slice(0, 200));

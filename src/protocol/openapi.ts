@@ -6,6 +6,7 @@ import * as manager from './schemas/managers.js';
 import * as overview from './schemas/overview.js';
 import * as queue from './schemas/queues.js';
 import * as schedule from './schemas/schedules.js';
+import * as secrets from './schemas/secrets.js';
 import * as alerts from './schemas/alerts.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
@@ -30,6 +31,7 @@ const EXPORTS = {
   ...alerts,
   ...queue,
   ...schedule,
+  ...secrets,
   ...common,
   ...runs,
   ...task,

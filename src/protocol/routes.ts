@@ -10,6 +10,7 @@ import { workflowRoutes } from './routes/workflows.js';
 import type { Route } from './routes/route.js';
 import { allows, type Rights } from '../model/permissions.js';
 import { volumeRoutes } from './routes/volumes.js';
+import { secretRoutes } from './routes/secrets.js';
 
 /** The routes of each resource, which is also their tag in OpenAPI. */
 export const RESOURCES = {
@@ -18,6 +19,10 @@ export const RESOURCES = {
   queues: { routes: queueRoutes, description: 'Limits, settings and pauses of queues' },
   schedules: { routes: scheduleRoutes, description: 'Tasks that run at certain times' },
   services: { routes: serviceRoutes, description: 'Programs and containers that are kept running' },
+  secrets: {
+    routes: secretRoutes,
+    description: 'Values that only the work of an application gets',
+  },
   volumes: { routes: volumeRoutes, description: 'Directories of nodes that outlive their tasks' },
   nodes: {
     routes: nodeRoutes,
@@ -35,6 +40,7 @@ export const routes = {
   ...queueRoutes,
   ...scheduleRoutes,
   ...serviceRoutes,
+  ...secretRoutes,
   ...volumeRoutes,
   ...nodeRoutes,
   ...clusterRoutes,

@@ -184,6 +184,21 @@ export const ERRORS: Record<CliCode, Entry> = {
     'No volume has this name, or it is outside the queues of the token',
     '`quorate volumes` lists them',
   ],
+  secretNotFound: [
+    'api',
+    'The application has no secret with this name',
+    '`quorate secrets` lists them',
+  ],
+  secretUnset: [
+    'api',
+    'A file, restart or rollback needs a secret that has no value. Nothing was changed',
+    'Set it with `quorate secrets set`',
+  ],
+  secretConflict: [
+    'api',
+    'The secret is in use, or has no such version; or secrets would take too much space',
+    'The message says which, and what to do',
+  ],
   ownerConflict: [
     'api',
     'A service, volume or schedule of the file belongs to another application or file, or to none yet. Nothing was stored',

@@ -148,6 +148,10 @@ t.test(
     await page('docs/operations/dashboard.md');
     t.equal(JSON.parse(await page('docs/guides/http-api.md')).result.output, 'hello\n');
     await page('docs/guides/handlers.md');
+    writeFileSync(join(terminal.home, 'password.txt'), 'a-password\n');
+    writeFileSync(join(terminal.home, 'production.env'), 'KEY=a-key\n');
+    t.match(await page('docs/guides/secrets.md'), /shop +DB_PASSWORD +1 .*shop +KEY +1 /s);
+    t.notMatch(await terminal.run('quorate status'), /recovery key/, 'dev needs no backups');
     t.match(await page('docs/guides/worker.md'), containing(release()));
     t.match(await page('docs/guides/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
   },

@@ -80,7 +80,10 @@ export class NetworkNode {
   }
 
   /** Runs Node.js with the arguments of a worker. Resolves when that has registered. */
-  async startWorker(args: readonly string[]): Promise<void> {
+  async startWorker(
+    args: readonly string[],
+    onLog: (line: string) => void = console.error,
+  ): Promise<void> {
     const enter = ['--target', `${this.engine.pid}`, '--net', process.execPath];
     const own = [
       '--node',
@@ -90,9 +93,8 @@ export class NetworkNode {
       '--docker-host',
       this.engine.socket,
     ];
-    const worker = spawn('nsenter', [...enter, ...args, ...own, '--json', '--with-parent'], {
-      stdio: ['pipe', 'pipe', 'inherit'],
-    });
+    const worker = spawn('nsenter', [...enter, ...args, ...own, '--json', '--with-parent']);
+    createInterface({ input: worker.stderr }).on('line', onLog);
     this.#worker = worker;
     for await (const line of createInterface({ input: worker.stdout }))
       if (JSON.parse(line).event === 'ready') return void worker.stdout.resume();

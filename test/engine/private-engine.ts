@@ -34,6 +34,7 @@ const PROGRAMS = [
   'touch',
 ];
 export const IMAGE = 'tiny:1';
+export const REGISTRY = '127.0.0.1:5000';
 /** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);
 
@@ -183,8 +184,19 @@ export class PrivateEngine {
    * address. Needs Debian's package docker-registry.
    */
   async startRegistry(passwords: { readonly [user: string]: string }): Promise<string> {
+    const serve = `docker-registry serve ${this.configureRegistry(passwords)}`;
+    const listens = `until ss -ltn | grep -q ${REGISTRY}; do kill -0 $! || exit 1; sleep 0.05; done`;
+    await this.#inside([
+      'sh',
+      '-c',
+      `${serve} > ${join(this.folder, 'registry.log')} 2>&1 & ${listens}`,
+    ]);
+    return REGISTRY;
+  }
+
+  /** Writes the configuration of such a registry, and returns its path. */
+  configureRegistry(passwords: { readonly [user: string]: string }): string {
     const at = (name: string): string => join(this.folder, name);
-    const address = '127.0.0.1:5000';
     const bcrypt = (password: string): Buffer =>
       execFileSync('perl', [
         '-e',
@@ -202,19 +214,13 @@ export class PrivateEngine {
       version: '0.1',
       storage: { inmemory: {} },
       http: {
-        addr: address,
-        ...(this.kind === 'podman' && { tls: trustRegistry(this.folder, address) }),
+        addr: REGISTRY,
+        ...(this.kind === 'podman' && { tls: trustRegistry(this.folder, REGISTRY) }),
       },
       auth: { htpasswd: { realm: 'test', path: at('htpasswd') } },
     };
     writeFileSync(at('registry.yml'), JSON.stringify(config));
-    const listens = `until ss -ltn | grep -q ${address}; do kill -0 $! || exit 1; sleep 0.05; done`;
-    await this.#inside([
-      'sh',
-      '-c',
-      `docker-registry serve ${at('registry.yml')} > ${at('registry.log')} 2>&1 & ${listens}`,
-    ]);
-    return address;
+    return at('registry.yml');
   }
 
   /** Starts a registry that accepts connections and never responds. Resolves to its address. */

@@ -15,6 +15,7 @@ const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
+const SECRETS_TEST = 'dist/test/e2e/secrets.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
 const TUTORIAL_TEST = 'dist/test/install/tutorial.long.js';
 const RESTARTS_TEST = 'dist/test/restarts/restarts.long.js';
@@ -182,6 +183,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, SHOP_TEST],
   },
   {
+    name: 'secrets',
+    what: 'secrets, with a real PostgreSQL and registry, through rotations, crashes and restores; nothing shows a value',
+    args: [...TEST, SECRETS_TEST],
+  },
+  {
     name: 'leader-kills',
     what: `${size(6, 20)} leaders are killed under load`,
     args: [...TEST, 'dist/test/e2e/leader-kills.test.js'],
@@ -335,6 +341,7 @@ function hasOwnPart(file: string): boolean {
     TRAEFIK_TEST,
     HOSTING_TEST,
     SHOP_TEST,
+    SECRETS_TEST,
     README_TEST,
     TUTORIAL_TEST,
   ];

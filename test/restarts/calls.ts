@@ -6,6 +6,7 @@ import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
 import type { VolumeRef } from '../../src/model/volume.js';
+import { FEATURES } from '../../src/model/features.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {
@@ -486,6 +487,18 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
           queues: () => ({ [draw.queue()]: draw.queueOptions() }),
           schedules: () => ({ [draw.schedule()]: draw.scheduleOptions() }),
         }),
+        ...draw.one<object[]>(
+          {},
+          {},
+          {},
+          {},
+          {
+            name: 'shop',
+            secrets: ['A', 'B'],
+            registries: draw.one({}, { 'docker.io': { username: 'u', password: { secret: 'B' } } }),
+            services: { [draw.service()]: { command: [draw.one('a', 'b')], secrets: ['A'] } },
+          },
+        ),
       },
     }),
   },
@@ -505,6 +518,18 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
     }),
   },
   removeService: { weight: 1, request: (_, { service }) => byId(service()) },
+
+  setSecrets: {
+    weight: 1.5,
+    request: (_, { one }) => ({
+      body: { application: 'shop', values: { A: one('1', '2', '3', '4'), B: one('1', '2') } },
+    }),
+  },
+  revertSecret: {
+    weight: 0.5,
+    request: (_, { one }) => ({ ...byId('shop:A'), body: { version: one(1, 2) } }),
+  },
+  removeSecret: { weight: 0.3, request: (_, { one }) => byId(one('shop:A', 'shop:B')) },
 
   createVolume: {
     weight: 0.5,
@@ -538,6 +563,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
             programs: true,
             containers: true,
             handlers: HANDLERS,
+            features: Object.keys(FEATURES),
             ...draw.some({ concurrency: () => ({ a: 1 }) }),
           },
           ...draw.some({ devices: () => ({ gpu: ['0'] }), stopping: draw.flag }, 0.2),

@@ -34,7 +34,7 @@ export const command = (): Command =>
     .addCommand(
       createClusterCommand(
         'remove',
-        'Remove the services and schedules of applications. Their volumes stay.',
+        'Remove the services and schedules of applications. Their volumes and secrets stay.',
       )
         .argument('<name...>', 'the applications')
         .action(remove),

@@ -66,7 +66,9 @@ const formatAuditTable = (events: readonly AuditEvent[]): string =>
     column('TIME', ({ at }) => formatTime(at)),
     column('ACTOR', ({ actor }) => sanitize(actor ?? '-')),
     column('ACTION', ({ action }) => sanitize(action)),
-    column('TARGET', ({ kind, id }) => sanitize(`${kind} ${id}`.trim())),
+    column('TARGET', ({ kind, id, version }) =>
+      sanitize(`${kind} ${id}${version ? `, version ${version}` : ''}`.trim()),
+    ),
     column('NODE', ({ node }) => node ?? '-'),
     column('BEFORE', ({ before }) => colorizeState(before ?? '-')),
     column('AFTER', ({ after, command }) =>

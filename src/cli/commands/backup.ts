@@ -52,6 +52,7 @@ export const command = (): Command =>
       const summary = `${formatSize(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
       printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
       if (header.tls && header.cas === null) printStderr(NO_KEY);
+      if (header.secrets === null) printStderr(NO_SECRETS);
     })
     .addCommand(inspect())
     .addCommand(newKey());
@@ -100,6 +101,9 @@ const newKey = (): Command =>
 
 const NO_KEY =
   'this cluster has no recovery key, so the backup does not contain its CA, and after a restore every worker must join again. Make a key with quorate backup key';
+
+const NO_SECRETS =
+  'this cluster has no recovery key, so the backup does not contain the values of its secrets. Make a key with quorate backup key';
 
 async function backUpDirectory(
   directory: string,

@@ -207,6 +207,7 @@ class DevCluster {
       this.#managers.push(
         this.#start(`manager ${member.serverId}`, [
           ...managerArgs(members, member.serverId),
+          '--development',
           ...(this.#flags.demo === true ? DEMO_MANAGER_ARGS : []),
         ]),
       );

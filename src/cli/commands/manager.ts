@@ -126,6 +126,7 @@ export function createCommand(): Command {
       .argParser(collect)
       .hideHelp(),
   );
+  manager.addOption(new Option('--development', 'it belongs to quorate dev').hideHelp());
   const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
   for (const [name, description] of Object.entries(TUNING)) {
     const isDuration = name.endsWith('Ms');

@@ -9,6 +9,7 @@ import {
   readStoredCas,
   type RestoreOptions,
   restore,
+  decryptSecrets,
 } from '../../manager/bootstrap/restore.js';
 import { parseAddressBook } from '../../manager/members/address-book.js';
 import { systemRandom } from '../../shared/random.js';
@@ -23,12 +24,14 @@ import { parseId } from '../lib/parse.js';
 import { formatBackup, withProgress } from './backup.js';
 import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
 import { findLeftVolumes, findVolumesDir } from '../../agent/volumes-dir.js';
+import { describeUnset } from '../../model/secret.js';
 
 interface Flags {
   readonly dataDir: string;
   readonly name?: string;
   readonly recoveryKeyFile?: string;
   readonly takeOver?: boolean;
+  readonly withSecrets?: boolean;
   readonly replace?: boolean;
   readonly out?: string;
   readonly yes?: boolean;
@@ -60,19 +63,24 @@ export const command = (): Command =>
     )
     .addOption(
       recoveryKeyOption(
-        'with --take-over: the file with the recovery key that quorate init has shown; with it the workers reconnect by themselves',
+        'the file with the recovery key that quorate init has shown. With --take-over, it brings back the secrets, and the workers reconnect by themselves',
       ),
     )
+    .option('--with-secrets', 'with the recovery key: give the secrets to an independent copy too')
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(run);
 
 async function run(
   file: string,
-  { dataDir, name, takeOver, replace, out, recoveryKeyFile, yes, json }: Flags,
+  { dataDir, name, takeOver, withSecrets, replace, out, recoveryKeyFile, yes, json }: Flags,
 ): Promise<void> {
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
+  if (withSecrets === true && recoveryKeyFile === undefined)
+    throw new UsageError(
+      '--with-secrets: only the recovery key opens them: add --recovery-key-file',
+    );
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
     rethrowReadError(file),
   );
@@ -81,8 +89,9 @@ async function run(
     name ?? getDefaultName(header, takeOver === true && replace === true),
     '--name',
   );
-  const cas =
-    recoveryKeyFile === undefined ? null : decryptCas(header, readRecoveryKey(recoveryKeyFile));
+  const key = recoveryKeyFile === undefined ? null : readRecoveryKey(recoveryKeyFile);
+  const cas = key === null ? null : decryptCas(header, key);
+  const values = key === null ? null : decryptSecrets(header, key);
   if (json !== true) print(formatBackup(header, bytes));
   const restoreAs = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>
@@ -90,6 +99,8 @@ async function run(
         directory: dataDir,
         name: managerName,
         ...mode,
+        // A drill checks the key too, and its copy must not reach the databases of production.
+        secrets: takeOver || withSecrets ? values : null,
         ...(replace === true && {
           onReplaced: (path: string) => printStderr(`The previous data is in ${path}.`),
         }),
@@ -104,20 +115,20 @@ async function run(
     revision: header.meta.index,
   };
   if (takeOver !== true) {
-    if (cas !== null)
-      printStderr('The recovery key opens this backup. It is used only with --take-over.');
-    const { directory, clusterId, timeline, secrets, lines } = await withFirstCredentials(
-      out,
-      undefined,
-      () => restoreAs({}),
-    );
+    if ((cas ?? values) !== null && !withSecrets)
+      printStderr(
+        'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
+      );
+    const { directory, clusterId, timeline, missingSecrets, secrets, lines } =
+      await withFirstCredentials(out, undefined, () => restoreAs({}));
     announce(
       json === true,
-      { ...event, cluster: clusterId, timeline, data: directory, ...secrets },
+      { ...event, cluster: clusterId, timeline, data: directory, missingSecrets, ...secrets },
       [
         `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${header.clusterId}. To replace that cluster, restore with --take-over instead.`,
         `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
         'No task is started before you run: quorate resume',
+        ...formatMissingSecrets(header, missingSecrets),
         ...lines,
       ].join('\n'),
     );
@@ -130,17 +141,20 @@ async function run(
     printStderr(formatMissingCaWarning(header, recoveryKeyFile));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
-  const { directory, timeline } = await restoreAs({ takeOver: { cas: cas ?? storedCas } });
+  const { directory, timeline, missingSecrets } = await restoreAs({
+    takeOver: { cas: cas ?? storedCas },
+  });
   for (const path of findLeftVolumes(directory, managerName))
     printStderr(
       `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,
     );
   announce(
     json === true,
-    { ...event, cluster: header.clusterId, timeline, data: directory },
+    { ...event, cluster: header.clusterId, timeline, data: directory, missingSecrets },
     [
       `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
+      ...formatMissingSecrets(header, missingSecrets),
       'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
   );
@@ -178,3 +192,14 @@ const formatMissingCaWarning = ({ cas }: BackupHeader, file: string | undefined)
   } The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
     cas === null && file !== undefined ? ' The given recovery key is not used.' : ''
   }`;
+
+function formatMissingSecrets({ secrets }: BackupHeader, ids: readonly string[]): string[] {
+  if (ids.length === 0) return [];
+  const cause = secrets
+    ? 'A restore with --recovery-key-file and --with-secrets gives back the values in this backup'
+    : 'This backup has no values of secrets';
+  return [
+    `${cause}. What needs these waits until they are set:`,
+    ...ids.map((id) => `- ${describeUnset(id)}`),
+  ];
+}

@@ -79,7 +79,7 @@ function formatReport(report: SalvageReport, dataDir: string): string {
     `${formatCount(report.tasks)} unfinished and ${formatCount(report.finished)} finished tasks can be saved.`,
     report.isComplete
       ? 'No task, setting or token is lost.'
-      : 'Queue settings, schedules and services may be missing or outdated too: check them.',
+      : 'Queue settings, schedules, services and secrets may be missing or outdated too: check them.',
     ...(report.hasRevokedTokens
       ? ['A revocation may be lost, so all tokens are revoked. Workers and clients need new ones.']
       : []),

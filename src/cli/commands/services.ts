@@ -114,6 +114,11 @@ function change(
   const timeoutMs = parseRolloutFlags(flags);
   return withClient(flags, async (client) => {
     const begun = await act(client, await resolveId(client, 'service', name));
+    const { secrets } = begun.rollout;
+    if (secrets)
+      printStderr(
+        `${begun.id}: version ${begun.version} has a new value of secret ${secrets.join(', ')}`,
+      );
     const service =
       timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
     const { id, state, version } = service;
@@ -130,8 +135,11 @@ const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
     }),
   );
 
-const formatProblem = ({ blocked, rollout: { failure } }: ServiceSummary): string =>
-  sanitize(blocked ?? (failure ? `version ${failure.version} failed: ${failure.reason}` : '-'));
+function formatProblem({ blocked, warnings, rollout: { failure } }: ServiceSummary): string {
+  const failed = failure && `version ${failure.version} failed: ${failure.reason}`;
+  const outdated = warnings?.find(({ code }) => code === 'secretOutdated')?.text;
+  return sanitize(blocked ?? failed ?? outdated ?? '-');
+}
 
 const formatServices = (services: readonly ServiceSummary[]): string =>
   formatByApplication(services, [

@@ -39,8 +39,8 @@ export class ApplicationsApi {
   }
 
   /**
-   * Removes its schedules, and begins to remove its services. Its volumes stay. Needs the rights
-   * that applying its manifest needs.
+   * Removes its schedules, and begins to remove its services. Its volumes and secrets stay. Needs
+   * the rights that applying its manifest needs.
    *
    * @throws QuorateError applicationNotFound, permissionDenied.
    */

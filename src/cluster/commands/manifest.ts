@@ -18,6 +18,7 @@ import {
   storeSchedule,
 } from './schedules.js';
 import { changeService, checkService, isServiceStored, storeService } from './services.js';
+import { checkSecrets, storeLogins } from './secrets.js';
 
 type Manifest = CommandOf<'applyManifest'>;
 type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
@@ -28,12 +29,15 @@ type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
 export function applyManifest(context: ApplyContext, command: Manifest, permit: Permit): Outcome {
   const { state, index } = context;
   const { application, parts } = command;
+  const unset = checkSecrets(state, command.secrets ?? []);
+  if (unset !== null) return unset;
   const check = createPartCheck(context, command, permit);
   for (const [position, part] of parts.entries()) {
     const rejection = check(part);
     if (rejection !== null) return { code: 'manifestRejected', position, rejection };
   }
   const nodeId = state.services.applicationNodes.get(application) ?? null;
+  storeLogins(context, command);
   for (const part of parts) {
     state.recorder.beginCommand(part);
     // A removal of what is gone already changes nothing.

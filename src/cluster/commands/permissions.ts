@@ -5,6 +5,8 @@ import { canSee, inScope } from '../../model/scope.js';
 import { findTask } from '../queries/views.js';
 import { checkRestrictions } from '../../model/permissions.js';
 import type { Reader } from '../queries/workflows.js';
+import { listSecretIds, toSecretOwner } from '../../model/secret.js';
+import { checkApplication } from '../queries/applications.js';
 
 /*
  * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns
@@ -19,7 +21,7 @@ export function checkTask(
   const spec = findTask(state, taskId(id), lookup) ?? undefined;
   if (spec === undefined) return null;
   return canSee(command.scope, spec)
-    ? checkRun(command, spec, 'task', id)
+    ? checkRun(state, command, spec, 'task', id)
     : { code: 'taskNotFound', taskId: taskId(id) };
 }
 
@@ -30,23 +32,25 @@ export function checkSchedule(
 ): Rejection | null {
   const spec = state.schedules.get(scheduleId(id))?.task;
   if (spec === undefined) return null;
-  if (canSee(command.scope, spec)) return checkRun(command, spec, 'schedule', id);
+  if (canSee(command.scope, spec)) return checkRun(state, command, spec, 'schedule', id);
   return command.type === 'upsertSchedule'
     ? outOfScope(`the existing schedule ${id}`)
     : { code: 'scheduleNotFound', id: scheduleId(id) };
 }
 
 function checkRun(
+  state: Reader['state'],
   command: Command,
   spec: TaskSpec,
   kind: 'task' | 'schedule',
   id: string,
 ): Rejection | null {
   const denial = checkRestrictions(command, spec);
-  if (denial === null) return null;
+  const [owner] = listSecretIds(spec.options).map(toSecretOwner);
+  if (denial === null) return owner ? checkApplication(state, command.scope, owner) : null;
   return denial.code === 'scope'
     ? outOfScope(denial.subject)
-    : { code: 'permissionDenied', kind, id };
+    : { code: 'permissionDenied', kind, id, ...(owner && { usesSecret: true }) };
 }
 
 export function checkService(
@@ -55,8 +59,17 @@ export function checkService(
   { id }: Subject,
 ): Rejection | null {
   const service = state.services.byId.get(id);
-  return service && inScope(scope, service.queue) ? null : { code: 'serviceNotFound', id };
+  if (!service || !inScope(scope, service.queue)) return { code: 'serviceNotFound', id };
+  // A rollback can return to any of its versions.
+  const usesSecret = service.versions.some(({ secrets }) => secrets !== undefined);
+  return usesSecret ? checkApplication(state, scope, service.application as string) : null;
 }
+
+export const checkSecret = (
+  { state }: Reader,
+  { scope }: Command,
+  { id }: Subject,
+): Rejection | null => checkApplication(state, scope, toSecretOwner(id));
 
 export function checkServiceUpsert(
   { state }: Reader,

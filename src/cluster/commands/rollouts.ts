@@ -162,7 +162,8 @@ export function restoreVersion(
       ? null
       : Math.min(Math.max(settings.replicas, service.replicas ?? 0), limit);
   const current = getVersion(service);
-  const twin = runsTheSame(current, target) ? current : undefined;
+  const twin =
+    runsTheSame(current, target) && isSame(current.secrets, target.secrets) ? current : undefined;
   const { servedVersions } = service;
   return {
     ...switchVersion(context, service, target, twin),

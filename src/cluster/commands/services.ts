@@ -19,7 +19,14 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 import { volumesOf } from '../../model/volume.js';
-import { findRollbackTarget, hasWorked, isSame, observe, observeAll } from '../queries/services.js';
+import {
+  findRollbackTarget,
+  hasWorked,
+  isSame,
+  observe,
+  observeAll,
+  runsTheSame,
+} from '../queries/services.js';
 import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
 import { findUnresolved } from '../queries/addresses.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
@@ -44,6 +51,9 @@ import {
   withAwaitedTask,
 } from './rollouts.js';
 import { abandonAttempt, addTask, cancel } from './tasks.js';
+import { listSecretIds } from '../../model/secret.js';
+import { getServingPins, pinSecrets, isUpToDate } from '../queries/secrets.js';
+import { checkSecrets, dropUnusedValues } from './secrets.js';
 
 type Upsert = CommandOf<'upsertService'>;
 
@@ -80,6 +90,10 @@ const pickSettings = (service: ServiceSettings): ServiceSettings => {
   };
 };
 
+/** The digest with which a version starts again. */
+const getKeptDigest = ({ template: { task }, imageDigest }: ServiceVersion): string | null =>
+  task.run.type === 'container' && task.run.pull === 'always' ? null : imageDigest;
+
 /** Returns null if the service may get another version. */
 function checkVersionCount({ state }: CheckContext, id: string): Outcome | null {
   const instances = state.services.instancesOf(id).values();
@@ -101,7 +115,7 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
-  const isChanged = existing !== undefined && !isSame(getVersion(existing).template, template);
+  const isChanged = existing !== undefined && !isUpToDate(state, getVersion(existing), template);
   const tooMany = isChanged ? checkVersionCount(context, id) : null;
   if (tooMany !== null) return tooMany;
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
@@ -130,11 +144,11 @@ function getRecordGrowth(existing: Service | undefined, command: Upsert): number
 }
 
 /** Whether the command would change nothing. */
-export function isServiceStored({ services }: ClusterState, command: Upsert): boolean {
-  const existing = services.byId.get(command.settings.id);
+export function isServiceStored(state: ClusterState, command: Upsert): boolean {
+  const existing = state.services.byId.get(command.settings.id);
   return (
     existing !== undefined &&
-    isSame(getVersion(existing).template, command.template) &&
+    isUpToDate(state, getVersion(existing), command.template) &&
     existing.rollout.state !== 'rolledBack' &&
     existing.rollout.state !== 'failed' &&
     !existing.isRemoving &&
@@ -142,7 +156,7 @@ export function isServiceStored({ services }: ClusterState, command: Upsert): bo
   );
 }
 
-/** Creates or changes a service. Another template or route makes a new version. */
+/** Creates or changes a service. Another template, route or value of a secret makes a new version. */
 export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   const existing = context.state.services.byId.get(command.settings.id);
   if (existing !== undefined && isServiceStored(context.state, command))
@@ -157,7 +171,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const settings = pickSettings(command.settings);
   const { id } = settings;
   const existing = state.services.byId.get(id);
-  const isCurrent = existing !== undefined && isSame(getVersion(existing).template, template);
+  const isCurrent = existing !== undefined && isUpToDate(state, getVersion(existing), template);
   // The user now asks for the version that the rollback restored, so the rollout counts as
   // complete.
   const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
@@ -174,11 +188,14 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
     service = retryHold(context, service);
   // The instances of the current or the stable version stay if it has this template.
-  const twin = [service.version, service.stableVersion]
-    .map((number) => service.versions.find((each) => each.number === number))
-    .find((each) => each !== undefined && isSame(each.template, template));
+  const alike = [service.version, service.stableVersion]
+    .flatMap((number) => service.versions.find((each) => each.number === number) ?? [])
+    .filter((each) => isSame(each.template, template));
+  const twin = alike.find((each) => isUpToDate(state, each, template));
   if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
-    const imageDigest = twin?.imageDigest ?? null;
+    // New values of secrets alone bring no new image.
+    const source = twin ?? alike[0];
+    const imageDigest = twin?.imageDigest ?? (source ? getKeptDigest(source) : null);
     const hold = twin ? twin.hold : createHold(context, command, existing);
     const contents = {
       template,
@@ -186,7 +203,8 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
       imageDigest,
       tokenId,
       ...(hold && { hold }),
-      ...(twin?.localImages && { localImages: twin.localImages }),
+      ...pinSecrets(state, template),
+      ...(source?.localImages && { localImages: source.localImages }),
       ...(twin?.references && { references: twin.references }),
     };
     service = addVersion(context, service, contents, twin);
@@ -281,13 +299,23 @@ const createService = (context: ApplyContext, settings: ServiceSettings): Servic
 function addVersion(
   context: ApplyContext,
   service: Service,
-  contents: Omit<ServiceVersion, 'number' | 'createdAt'>,
+  { rotationOf: _, ...contents }: Omit<ServiceVersion, 'number' | 'createdAt'>,
   twin?: ServiceVersion,
 ): Service {
   const { services, nowMs } = context.state;
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
-  const added = { ...contents, number, createdAt: nowMs };
   const { stableVersion, servedVersions } = service;
+  const stable = stableVersion !== null && getVersion(service, stableVersion);
+  const isRotation =
+    stable &&
+    !isSame(stable.secrets, contents.secrets) &&
+    isSame(stable.template, contents.template);
+  const added = {
+    ...contents,
+    number,
+    createdAt: nowMs,
+    ...(isRotation && { rotationOf: stable.number }),
+  };
   const needed = new Set([stableVersion, servedVersions.at(-1), contents.hold?.previous]);
   needed.add(findRollbackTarget(service, added)?.number);
   if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
@@ -340,10 +368,10 @@ export function changeService(
   const service = { ...existing, requestIds };
   if (command.type === 'restartService') {
     if (current.hold) return neverStarted(id, current);
-    const { run } = template.task;
-    const imageDigest =
-      run.type === 'container' && run.pull === 'always' ? null : current.imageDigest;
-    putService(context, addVersion(context, service, { ...current, imageDigest }));
+    const unset = checkSecrets(state, listSecretIds(template.task));
+    if (unset !== null) return unset;
+    const renewed = { imageDigest: getKeptDigest(current), ...pinSecrets(state, template) };
+    putService(context, addVersion(context, service, { ...current, ...renewed }));
     return ok;
   }
   const target = service.versions.find(({ number }) => number === command.version);
@@ -362,8 +390,25 @@ export function changeService(
       id,
       `version ${target.number} uses volume ${deleted.name}, which does not exist: to start with an empty one, run quorate volumes create ${deleted.name} NODE`,
     );
-  putService(context, restoreVersion(context, service, target));
+  const unset = checkSecrets(state, listSecretIds(target.template.task));
+  if (unset !== null) return unset;
+  putService(context, rollBack(context, service, target));
   return ok;
+}
+
+/** The values that the target had may be revoked. If others serve now, a copy of it gets those. */
+function rollBack(context: ApplyContext, service: Service, target: ServiceVersion): Service {
+  const pins = pinSecrets(context.state, target.template, getServingPins(service));
+  const restored = restoreVersion(context, service, target);
+  if (isSame(pins.secrets, target.secrets)) return restored;
+  const current = getVersion(service);
+  const isTwin = runsTheSame(current, target) && isSame(current.secrets, pins.secrets);
+  return addVersion(
+    context,
+    restored,
+    { ...getVersion(restored), ...pins },
+    isTwin ? current : undefined,
+  );
 }
 
 /** Applies a change of the controller, unless the service has changed since it was planned. */
@@ -425,6 +470,7 @@ export function reconcileService(
     if (service.applicationNodeId !== undefined) state.queues.observer?.applicationMoved();
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
+  if (change.isDone) dropUnusedValues(state, service);
   if (change.hasHoldAction && services.byId.has(id)) {
     takeHoldAction(context, services.byId.get(id) as Service);
     const createId = () => findFreeId(context, `${id}:preflight`);

@@ -42,6 +42,7 @@ import {
   checkVolume,
   checkCertificate,
   checkCluster,
+  checkSecret,
 } from './permissions.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
@@ -51,6 +52,8 @@ import { signal, wake } from './history/signals.js';
 import type { Reader } from '../queries/workflows.js';
 import { resumeAfter } from './halts.js';
 import { preempt } from './preemption.js';
+import { toSecretId } from '../../model/secret.js';
+import { removeSecret, revertSecret, setSecrets } from './secrets.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
@@ -198,6 +201,14 @@ const COMMANDS: {
   createVolume: { apply: createVolume, subject: byId('volume'), permit: checkVolume },
   moveVolume: { apply: moveVolume, subject: byId('volume'), permit: checkVolume },
   deleteVolume: { apply: deleteVolume, subject: byId('volume'), permit: checkVolume },
+
+  setSecrets: {
+    apply: setSecrets,
+    subject: ({ application }) => ({ kind: 'secret', id: toSecretId(application, '*') }),
+    permit: checkSecret,
+  },
+  revertSecret: { apply: revertSecret, subject: byId('secret'), permit: checkSecret },
+  removeSecret: { apply: removeSecret, subject: byId('secret'), permit: checkSecret },
 
   putToken: {
     apply: (context, command) => putToken(context, command.token),

@@ -179,18 +179,24 @@ export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boole
 export const isSame = (a: unknown, b: unknown): boolean =>
   sameJson((a ?? null) as Json, (b ?? null) as Json);
 
-/** Whether the instances of one version can stand for those of the other. */
+/** Whether two versions run the same program, whatever the values of their secrets. */
 export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
   isSame(a.template, b.template) &&
   (a.imageDigest ?? b.imageDigest) === (b.imageDigest ?? a.imageDigest) &&
   (a.localImages ?? []).every(({ nodeId, pin }) => (findLocalImage(b, nodeId) ?? pin) === pin);
 
-/** The last version that has served and differs from `from` in more than a restart, if any. */
+/**
+ * The last version that has served and differs from `from` in more than a restart, if any. New values
+ * of secrets count only until they serve, because a rollback keeps them from then on.
+ */
 export const findRollbackTarget = (service: Service, from = getVersion(service)) =>
   service.servedVersions
     .map((number) => getVersion(service, number))
     .findLast(
-      (each) => !runsTheSame(each, from) || !isSame(each.settings.route, from.settings.route),
+      (each) =>
+        !runsTheSame(each, from) ||
+        !isSame(each.settings.route, from.settings.route) ||
+        (each.number === from.rotationOf && !service.servedVersions.includes(from.number)),
     );
 
 /** Whether a node of a global service has no say in its rollout: the service did not work there. */

@@ -47,6 +47,7 @@ import type { DroppedHistory } from './history/histories.js';
 import { indexHalt } from './queues/halts.js';
 import { dropStoredTexts } from './usage.js';
 import { addTo } from '../../model/multimap.js';
+import type { Secret } from '../../model/secret.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
@@ -114,6 +115,13 @@ export const SERVICES = collection<Service>({
   dirty: ({ services }) => services.dirty,
   entries: ({ services }) => services.byId,
   load: ({ services }, service) => services.put(service),
+});
+
+export const SECRETS = collection<Secret>({
+  prefix: 'vs',
+  dirty: ({ secrets }) => secrets.dirty,
+  entries: ({ secrets }) => secrets.byId,
+  load: ({ secrets }, secret) => secrets.put(secret),
 });
 
 export const NODE_OWNERS = collection<NodeOwner>({
@@ -301,6 +309,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     entries: ({ services }) => services.instances,
     load: ({ services }, instance) => services.putInstance(instance),
   }),
+  SECRETS,
   collection<Volume>({
     prefix: 'vv',
     dirty: ({ volumes }) => volumes.dirty,

@@ -132,6 +132,8 @@ export interface NodeEntry extends Node, NodeLoad {
   kept: readonly KeptRoom[] | null;
   /** `Services.applicationNodes` of its state, for the checks of fit.ts. */
   applicationNodes: ReadonlyMap<string, NodeId | null>;
+  /** `Secrets.available` of its state, likewise. */
+  availableSecrets: ReadonlySet<string>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
@@ -372,6 +374,7 @@ const BLANK_NODE: NodeEntry = {
   readyVolumes: [],
   kept: null,
   applicationNodes: new Map(),
+  availableSecrets: new Set(),
   assigned: new Map(),
   recordedState: null,
 };

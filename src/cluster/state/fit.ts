@@ -17,6 +17,7 @@ import { type ClusterVersion, hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
 import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
+import { isSecretId, listSecretIds } from '../../model/secret.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 
@@ -312,6 +313,14 @@ export function isOffApplicationNode(node: NodeEntry, { run, options }: Requirem
   return nodeId !== undefined && nodeId !== node.id;
 }
 
+/** The secrets that the task needs as files of the worker, and the node lacks. */
+export const listMissingFiles = (node: NodeEntry, { options }: Requirements): string[] =>
+  options.secrets.filter((name) => !isSecretId(name) && !node.secrets.includes(name));
+
+/** The secrets of the task's application that have no value, which keep it off every node. */
+export const listUnsetSecrets = (node: NodeEntry, { options }: Requirements): string[] =>
+  listSecretIds(options).filter((id) => !node.availableSecrets.has(id));
+
 interface NodeCheck {
   readonly code: string;
   /**
@@ -361,8 +370,13 @@ export const NODE_CHECKS = [
     code: 'secretMissing',
     kind: 'spec',
     fails: (node, task) =>
-      task.options.secrets !== NO_SECRETS &&
-      task.options.secrets.some((name) => !node.secrets.includes(name)),
+      task.options.secrets !== NO_SECRETS && listMissingFiles(node, task).length > 0,
+  },
+  {
+    code: 'secretUnset',
+    kind: 'state',
+    fails: (node, task) =>
+      task.options.secrets !== NO_SECRETS && listUnsetSecrets(node, task).length > 0,
   },
   {
     code: 'volumeMissing',

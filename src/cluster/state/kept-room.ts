@@ -46,5 +46,6 @@ export function updateKeptRoom(state: ClusterState, nodeId: NodeId): void {
 /** Gives a new or restored node what follows from the services. */
 export function linkServices(state: ClusterState, node: NodeEntry): void {
   node.applicationNodes = state.services.applicationNodes;
+  node.availableSecrets = state.secrets.available;
   updateKeptRoom(state, node.id);
 }

@@ -42,6 +42,7 @@ import type { TaskKind } from '../../model/kind.js';
 import { Volumes } from './volumes.js';
 import { Histories } from './history/histories.js';
 import type { Preemptor } from '../../model/preemption.js';
+import { Secrets } from './secrets.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';
@@ -93,6 +94,7 @@ export interface ClusterState {
   readonly schedules: Schedules;
   readonly services: Services;
   readonly volumes: Volumes;
+  readonly secrets: Secrets;
   /** Paused queues, and since when. See also ALL_TASKS and ALL_SERVICES. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
@@ -266,6 +268,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     schedules: new Schedules(),
     services: new Services(),
     volumes: new Volumes(),
+    secrets: new Secrets(),
     paused: new Map(),
     finished: createFinishedTasks(),
     dirty: {

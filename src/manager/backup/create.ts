@@ -16,6 +16,7 @@ import { parseAddressBook } from '../members/address-book.js';
 import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHeader } from './header.js';
+import { isSecretKey, sealSecrets, withoutValues } from './secrets.js';
 
 /**
  * A backup is stopped after a period in which it has read too little, because deleted records keep
@@ -61,7 +62,7 @@ export async function packStorage(
   const snapshot = await storage.openSnapshot({ ...options, mapValue: withoutKeys });
   try {
     return packBackup(
-      createHeader(snapshot, {
+      await createHeader(snapshot, {
         clusterId,
         createdBy: name,
         createdAt: clock.wallMs(),
@@ -75,10 +76,10 @@ export async function packStorage(
   }
 }
 
-function createHeader(
+async function createHeader(
   snapshot: LocalSnapshot,
   origin: Pick<BackupHeader, 'clusterId' | 'createdBy' | 'createdAt' | 'version'>,
-): BackupHeader {
+): Promise<BackupHeader> {
   const { meta } = snapshot;
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
@@ -97,12 +98,15 @@ function createHeader(
       cas.length === 0 || recoveryKey === null
         ? null
         : encryptFor(recoveryKey, JSON.stringify(cas)),
+    ...(await sealSecrets(snapshot, recoveryKey)),
   };
 }
 
-/** Removes the CAs, whose private keys give full access. The header has them encrypted. */
-const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
-  key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), cas: [] }) : value;
+/** Removes the CAs, whose private keys give full access, and the values of secrets. The header has them encrypted. */
+function withoutKeys(key: string, value: Uint8Array): Uint8Array {
+  if (key === ACCESS_KEY) return encodeAccess({ ...decodeAccess(value), cas: [] });
+  return isSecretKey(key) ? withoutValues(value) : value;
+}
 
 /** Yields the chunks. Closes the snapshot after the last, or when the reader has stalled. */
 function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {

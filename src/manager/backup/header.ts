@@ -27,6 +27,8 @@ export interface BackupHeader {
   readonly tls: boolean;
   /** The CAs, encrypted for the recovery key. Null without CAs or without a recovery key. */
   readonly cas: EncryptedBox | null;
+  /** The values of secrets, likewise. Null without a recovery key, and missing without values. */
+  readonly secrets?: EncryptedBox | null;
 }
 
 /** A backup cannot be used. The text says why, and what to do. */

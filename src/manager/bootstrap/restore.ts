@@ -3,7 +3,7 @@ import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raf
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import { ACCESS_KEY, RECORD_VERSION } from '../../cluster/codec/records.js';
+import { ACCESS_KEY, RECORD_VERSION, encodeRecord } from '../../cluster/codec/records.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
@@ -12,7 +12,7 @@ import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, uuidBytes, randomString } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHeader } from '../backup/header.js';
-import { decrypt } from '../keys/recovery-key.js';
+import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
 import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
@@ -20,7 +20,9 @@ import { createTimelineEntries } from './timeline.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
-import { findEntityKind, NODES, NODE_OWNERS } from '../../cluster/state/entities.js';
+import { findEntityKind, NODES, NODE_OWNERS, SECRETS } from '../../cluster/state/entities.js';
+import { findValue } from '../../model/secret.js';
+import { isSecretKey, type SecretValues } from '../backup/secrets.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_GAP = 1000;
@@ -31,14 +33,23 @@ export function decryptCas(
   { cas }: BackupHeader,
   recoveryKey: string,
 ): readonly CertificateAuthority[] | null {
-  if (cas === null) return null;
-  const text = decrypt(recoveryKey, cas);
+  return cas && openBox(cas, recoveryKey);
+}
+
+/** The same for the values of its secrets. */
+export const decryptSecrets = (
+  { secrets = null }: BackupHeader,
+  recoveryKey: string,
+): SecretValues | null => secrets && openBox(secrets, recoveryKey);
+
+function openBox<Content>(box: EncryptedBox, recoveryKey: string): Content {
+  const text = decrypt(recoveryKey, box);
   if (text === null)
     throw new BackupError(
       'recoveryKeyWrong',
       'this is not the recovery key of the cluster in this backup. Nothing was changed',
     );
-  return JSON.parse(text) as CertificateAuthority[];
+  return JSON.parse(text) as Content;
 }
 
 /** The CAs of the backup's cluster, if `directory` still has them with their keys. Otherwise null. */
@@ -64,6 +75,8 @@ export interface RestoreOptions {
    * no tokens or nodes.
    */
   readonly takeOver?: { readonly cas: readonly CertificateAuthority[] | null };
+  /** The values to give back to the secrets. Default: none. */
+  readonly secrets?: SecretValues | null;
   readonly random: Random;
   /** Milliseconds since 1970. */
   readonly wallMs: WallTime;
@@ -77,8 +90,8 @@ export interface RestoreOptions {
  */
 export async function restore(
   backup: Backup,
-  { directory: path, name, takeOver, onReplaced, random, wallMs }: RestoreOptions,
-): Promise<{ directory: string; clusterId: string; timeline: string }> {
+  { directory: path, name, takeOver, onReplaced, secrets, random, wallMs }: RestoreOptions,
+): Promise<{ directory: string; clusterId: string; timeline: string; missingSecrets: string[] }> {
   const { clusterId: originId, meta, tls } = backup.header;
   const { version, recordVersion, clusterVersion } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
@@ -135,6 +148,15 @@ export async function restore(
     return true;
   };
 
+  const missingSecrets: string[] = [];
+  const mapValue = (key: string, value: Uint8Array): Uint8Array => {
+    if (!isSecretKey(key)) return value;
+    const stored = SECRETS.decode(value);
+    const secret = { ...stored, values: secrets?.[stored.id] ?? stored.values };
+    if (findValue(secret) === undefined) missingSecrets.push(secret.id);
+    return encodeRecord(secret);
+  };
+
   const addresses = oldBook.managers.flatMap(({ api, peer }) => [api, peer]);
   writeOrigin(
     directory,
@@ -159,7 +181,7 @@ export async function restore(
     },
     {
       meta,
-      source: { clusterId: originId, filter },
+      source: { clusterId: originId, filter, mapValue },
       chunks: backup.chunks(),
       createWrite: () => ({
         seq: 1 as WriteSeq,
@@ -170,7 +192,7 @@ export async function restore(
       }),
     },
   );
-  return { directory, clusterId, timeline: formatTimeline(timeline) };
+  return { directory, clusterId, timeline: formatTimeline(timeline), missingSecrets };
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */

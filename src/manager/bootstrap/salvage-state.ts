@@ -18,6 +18,8 @@ import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { revision } from '../../model/ids.js';
 import { replay, replayLog, type StoredState } from './replay.js';
+import { describeUnset } from '../../model/secret.js';
+import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 
 export interface SalvagedState extends Reconciliation {
   readonly records: Records;
@@ -76,7 +78,13 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
     hasRevokedTokens,
     losses: reconciled.losses,
     returned: reconciled.returned.filter((id) => state.tasks.has(id)),
-    findings: [...remains.findings, ...findings, ...reconciled.findings, ...lostCommands],
+    findings: [
+      ...remains.findings,
+      ...findings,
+      ...reconciled.findings,
+      ...lostCommands,
+      ...listMissingSecrets(state).map(describeUnset),
+    ],
   };
 }
 

@@ -38,6 +38,7 @@ import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../../cluster/codec/json.js';
 import { hasRule } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { withSecrets } from './assigned-secrets.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
 export function withContext(
@@ -52,10 +53,11 @@ export function withContext(
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
-  if (spec.own.links === null) return limited;
+  if (spec.own.links === null) return withSecrets(limited, spec, state);
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
-    ...withParents(limited, spec, state),
+    // A parameter can be part of the image, which decides on the login.
+    ...withSecrets(withParents(limited, spec, state), spec, state),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
@@ -161,13 +163,14 @@ function getRunConfig(
 
 function withInstance(
   { devices: _withPorts, ...assignment }: Assignment,
-  { id, status }: Task,
+  spec: Task,
   state: Reader['state'],
 ): Assignment {
+  const { id, status } = spec;
   const { services } = state;
   const { serviceId, version, imageDigest: digest } = services.instances.get(id) as Instance;
   const service = services.byId.get(serviceId) as Service;
-  const { template } = getVersion(service, version);
+  const { template, secrets } = getVersion(service, version);
   const { task, ports, healthCheck, shutdownDelay } = template;
   const staticPorts = ports.some((port) => !port.static) ? services.listStaticPorts() : [];
   const options = {
@@ -182,7 +185,7 @@ function withInstance(
   const imageDigest = digest ?? findLocalImage(getVersion(service, version), status.nodeId);
   const healthyDeadline = getStartDeadline(service, getVersion(service, version));
   return {
-    ...assignment,
+    ...withSecrets(assignment, spec, state, secrets),
     ...(task.devices && { devices: task.devices }),
     config: getRunConfig(state, getVersion(service, version), status.nodeId),
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
@@ -193,7 +196,7 @@ function withInstance(
 }
 
 /** For a preflight, or a `beforeRollout` task. */
-function withRollout(assignment: Assignment, spec: TaskSpec, state: Reader['state']): Assignment {
+function withRollout(assignment: Assignment, spec: Task, state: Reader['state']): Assignment {
   const { services } = state;
   const service = services.byId.get(spec.options.serviceId as string) as Service;
   const preflight = service.preflights?.find(({ taskId }) => taskId === spec.id);
@@ -204,7 +207,7 @@ function withRollout(assignment: Assignment, spec: TaskSpec, state: Reader['stat
   const nodeId = state.tasks.get(spec.id)?.status.nodeId ?? null;
   const imageDigest = version.imageDigest ?? findLocalImage(version, nodeId);
   return {
-    ...assignment,
+    ...withSecrets(assignment, spec, state, version.secrets),
     config: getRunConfig(state, version),
     ...(imageDigest !== null && { imageDigest }),
     ...(preflight && { preflight: getPreflightOptions(service, template, services) }),
@@ -256,8 +259,18 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
 /** The approximate size of an assignment as JSON. */
 export function assignmentBytes(assignment: Assignment): number {
   const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
+  const { secretValues, registryLogin } = assignment;
   let bytes = OVERHEAD_BYTES + measureView(run);
-  for (const part of [headers, labels, rateLimits, parameters, history, config])
+  for (const part of [
+    headers,
+    labels,
+    rateLimits,
+    parameters,
+    history,
+    config,
+    secretValues,
+    registryLogin,
+  ])
     if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH, countCharacters);
   return bytes + PORT_BYTES * (assignment.instance?.staticPorts?.length ?? 0);
 }

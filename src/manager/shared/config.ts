@@ -40,6 +40,8 @@ export interface ManagerSettings {
   readonly apiCertificate?: PemFiles;
   /** Where a proxy that ends TLS reaches the API, in plain HTTP. Needs `tokens`. */
   readonly listenProxy?: Endpoint;
+  /** It belongs to `quorate dev`, whose data needs no backup. Default false. */
+  readonly isDevelopment?: boolean;
   /** Further host names under which the API is called, such as a proxy's. */
   readonly allowHosts?: readonly string[];
   /** The controllers that do not run while this manager leads. */

@@ -249,7 +249,7 @@ export const TASK_ROWS = {
     {
       default: [],
       description:
-        'Names of secrets of the worker. A program gets them as variables, a handler in its context',
+        'Names of secrets of the worker, or of its application. A program gets them as variables, a handler in its context',
       see: 'tasks.md#devices-and-secrets',
       flag: 'secret',
       syntax: 'secret',

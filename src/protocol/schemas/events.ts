@@ -25,6 +25,7 @@ export const AuditEventSchema = Type.Object({
   reason: Type.Optional(
     Type.String({ description: 'For schedule.skipped: why the run was skipped' }),
   ),
+  version: Type.Optional(Type.Integer({ description: 'For a secret: its current version' })),
   command: Type.Optional(
     Type.Array(Type.String(), {
       description: 'For instance.exec: the program and, for admins and its caller, the arguments',

@@ -37,6 +37,8 @@ import {
   SERVICE_ROWS,
 } from '../../model/options/service.js';
 import { requestFields } from './options.js';
+import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.js';
+import { ApplicationSecretName } from './secrets.js';
 
 const MAX_PORTS = 16;
 const MAX_FILES = 32;
@@ -218,6 +220,25 @@ export const ManifestSchema = Optional(
     singleNode: Type.Boolean({
       description: 'Keeps the services, schedules and volumes of the application on one node',
     }),
+    secrets: Type.Unsafe<readonly string[]>(
+      Type.Array(ApplicationSecretName, {
+        maxItems: MAX_SECRET_NAMES,
+        description:
+          'The secrets that the cluster keeps for the application. Other names are files of workers',
+      }),
+    ),
+    registries: Type.Record(
+      Type.String({ pattern: '^[a-z0-9.:\\[\\]-]{1,255}$' }),
+      Closed({
+        username: Type.String({ minLength: 1, maxLength: 255 }),
+        password: Type.Object({ secret: ApplicationSecretName }, { ...closed, writeOnly: true }),
+      }),
+      {
+        ...closed,
+        maxProperties: MAX_REGISTRIES,
+        description: 'The logins with which its images are pulled, by the host of their registry',
+      },
+    ),
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
@@ -240,6 +261,7 @@ const Warnings = Type.Optional(
         'imageVolumeNotKept',
         'dependencyElsewhere',
         'bindUnsupported',
+        'secretOutdated',
       ]),
       text: Type.String(),
     }),
@@ -250,7 +272,7 @@ const Warnings = Type.Optional(
 );
 
 const ChangeSchema = Type.Object({
-  kind: Type.Enum(['service', 'queue', 'schedule', 'volume']),
+  kind: Type.Enum(['service', 'queue', 'schedule', 'volume', 'registry']),
   id: Type.String(),
   action: Type.Enum(['create', 'update', 'none', 'remove', 'keep'], {
     description:
@@ -346,6 +368,11 @@ const ServiceSummarySchema = Type.Object({
     state: Type.Enum(ROLLOUT_STATES),
     startedAt: Type.Number(),
     failures: Type.Integer(),
+    secrets: Type.Optional(
+      Type.Array(Type.String(), {
+        description: 'While it progresses: the secrets to which it gives a new value',
+      }),
+    ),
     failure: Nullable(
       Type.Object({
         ...FailureFields,

@@ -49,6 +49,13 @@ const OptionalFields = {
   ),
   devices: task.devices,
   secrets: task.secrets,
+  secretValues: Type.Record(Type.String(), Type.String(), {
+    description: 'For each APPLICATION:NAME in secrets. A worker must not store or log them',
+  }),
+  registryLogin: Type.Object(
+    { registry: Type.String(), username: Type.String(), password: Type.String() },
+    { description: "The application's login for the registry of its image" },
+  ),
   submittedAt: Type.Number({ description: 'Set for a handler' }),
   queue: Type.String({ description: "For a handler, unless it is the handler's name" }),
   group: Type.String(),

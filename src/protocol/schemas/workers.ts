@@ -39,6 +39,7 @@ import {
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
 } from '../../model/history.js';
+import type { RegistryUser } from '../../model/secret.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -294,7 +295,12 @@ export interface Assignment extends RunOptions {
   readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
+  /** Names of the worker's files, and ids of its application's secrets. */
   readonly secrets?: readonly string[];
+  /** The value for each of those ids. A worker must not store or log it. */
+  readonly secretValues?: { readonly [id: string]: string };
+  /** The application's login for the registry of its image. The same holds for it. */
+  readonly registryLogin?: RegistryUser & { readonly password: string };
   readonly volumes?: readonly (VolumeUse & VolumeRef)[];
   readonly headers?: { readonly [name: string]: string };
   /** Set for a handler: milliseconds since 1970. */

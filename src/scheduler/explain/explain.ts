@@ -1,4 +1,4 @@
-import { canEverFit } from '../../cluster/state/fit.js';
+import { canEverFit, listMissingFiles } from '../../cluster/state/fit.js';
 import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
 import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
@@ -44,6 +44,7 @@ import {
 import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
 import { findGrants } from '../../model/features.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
+import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;
@@ -489,6 +490,8 @@ function advice(
   if (verdicts.every(has('featureMissing'))) return [...help, 'Upgrade a worker.'];
   if (verdicts.every(has('grantMissing')))
     return [...help, `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`];
+  const unset = listSecretIds(task.options).find((id) => !state.secrets.available.has(id));
+  if (unset !== undefined) return [...help, `It waits, because ${describeUnset(unset)}.`];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
   if (lacksVolume !== null) return [...help, `It waits, because ${lacksVolume}.`];
   const owned = findKeptVolume(state, task);
@@ -589,7 +592,9 @@ const describeRequirements = ({
     : run.type === 'exec'
       ? 'permission to run programs (--allow exec)'
       : 'permission to run containers (--allow container)',
-  ...(secrets.length === 0 ? [] : [formatSecrets(secrets)]),
+  ...(secrets.every(isSecretId)
+    ? []
+    : [formatSecrets(secrets.filter((name) => !isSecretId(name)))]),
   ...constraints.map(formatConstraint),
 ];
 
@@ -608,13 +613,9 @@ const formatList = (texts: readonly string[]): string =>
   texts.length < 2 ? texts.join() : `${texts.slice(0, -1).join(', ')} and ${texts.at(-1)}`;
 
 /** The secrets that no worker has or, failing that, those that the closest match lacks. */
-function missingSecrets(
-  { options: { secrets } }: Requirements,
-  verdicts: readonly Verdict[],
-): readonly string[] {
-  const lacking = verdicts.map(({ node }) =>
-    secrets.filter((name) => !node.secrets.includes(name)),
-  );
+function missingSecrets(needed: Requirements, verdicts: readonly Verdict[]): readonly string[] {
+  const { secrets } = needed.options;
+  const lacking = verdicts.map(({ node }) => listMissingFiles(node, needed));
   const unavailable = secrets.filter((name) => lacking.every((names) => names.includes(name)));
   return unavailable.length > 0
     ? unavailable

@@ -10,6 +10,8 @@ import {
   listKeptKeys,
   NODE_CHECKS,
   satisfies,
+  listMissingFiles,
+  listUnsetSecrets,
 } from '../../cluster/state/fit.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -22,6 +24,7 @@ import { invariant } from '../../model/invariant.js';
 import { hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
 import { type Feature, FEATURES } from '../../model/features.js';
+import { describeUnset } from '../../model/secret.js';
 
 /** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
 export type ReasonCode =
@@ -42,6 +45,7 @@ export type ReasonCode =
   | 'grantMissing'
   | 'otherNode'
   | 'secretMissing'
+  | 'secretUnset'
   | 'volumeMissing'
   | 'volumeBusy'
   | 'devicesInsufficient'
@@ -99,12 +103,12 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
         detail: `wanted ${formatConstraint(constraint)}, ${formatLabel(node, constraint.label)}`,
       })),
   secretMissing: (node, task) =>
-    task.options.secrets
-      .filter((name) => !node.secrets.includes(name))
-      .map((name) => ({
-        code: 'secretMissing',
-        detail: `its worker has no secret ${name} (a file in its --secrets)`,
-      })),
+    listMissingFiles(node, task).map((name) => ({
+      code: 'secretMissing',
+      detail: `its worker has no secret ${name} (a file in its --secrets)`,
+    })),
+  secretUnset: (node, task) =>
+    listUnsetSecrets(node, task).map((id) => ({ code: 'secretUnset', detail: describeUnset(id) })),
   volumeMissing: (node, task) =>
     task.options.volumes
       .filter(({ name }) => !node.readyVolumes.includes(name))

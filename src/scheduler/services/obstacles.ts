@@ -26,6 +26,8 @@ import {
 import { findObstacles } from '../explain/filters.js';
 import { Room } from './room.js';
 import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import { describeUnset } from '../../model/secret.js';
+import { listLostPins } from '../../cluster/queries/secrets.js';
 
 /** A pending instance counts as blocked only after this long: every new one is briefly pending. */
 const MIN_BLOCKED_MS = 1000;
@@ -129,6 +131,8 @@ export function findObstacle(
     mount,
     dataNodeIds,
   };
+  const [unset] = listLostPins(state, getVersion(service));
+  if (unset !== undefined) return describeUnset(unset);
   if (service.applicationNodeId === null) return noSingleNode(situation);
   const isComplete =
     replicas !== null && current.length >= replicas && placed.length === all.length;

@@ -5,6 +5,7 @@ import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { expand } from '../../shared/payload.js';
 import type { SerializedValue } from '../../model/payload.js';
+import { encodeForUrl, isSecretId } from '../../model/secret.js';
 
 /** Replaces a secret. */
 const MASK = '***';
@@ -24,7 +25,8 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
 
 /**
  * Keeps the secrets of an attempt on the worker. Text for people is masked. Data for programs is
- * never altered: the attempt fails instead. Does not find encoded values, such as base64.
+ * never altered: the attempt fails instead. Finds the `.url` form of an application's secret, but
+ * no other encoding, such as base64.
  */
 export class SecretMask {
   /** The texts to mask, longest first. */
@@ -40,6 +42,7 @@ export class SecretMask {
         .map((line) => line.trim())
         .filter((line) => !STRUCTURE_LINE.test(line));
       const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
+      if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
       for (const part of [...parts, ...lines])
         if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
       for (const part of parts)

@@ -1,8 +1,8 @@
-import { fillReferences } from '../../model/parameters.js';
 import type { RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
 import { toVolumeVariable, type VolumeUse } from '../../model/volume.js';
 import type { SharedLease } from '../shared/lease.js';
+import { isSecretId } from '../../model/secret.js';
 
 /** A port of an instance. It listens on `port`, and others reach it at `hostPort`. */
 export interface PortBinding {
@@ -30,7 +30,7 @@ export interface InstanceResources {
 export interface AttemptResources {
   /** The ids of its devices, by kind. No other attempt uses them. */
   readonly devices: { readonly [kind: string]: readonly string[] };
-  /** The values by name. Only the attempt gets them. */
+  /** The values by name or, for a program or container, by the id of an application's secret. Only the attempt gets them. */
   readonly secrets: { readonly [name: string]: string };
   /** The contents of the files that an earlier process has given it, or else of its secret files, by target. */
   readonly files?: ReadonlyMap<string, string>;
@@ -64,7 +64,8 @@ export function toEnvironment(
   inherited: NodeJS.ProcessEnv = {},
   { secretEnv }: RunConfig = {},
 ): Record<string, string> {
-  const variables: Record<string, string> = secretEnv === undefined ? { ...secrets } : {};
+  const named = secretEnv ? [] : Object.entries(secrets).filter(([name]) => !isSecretId(name));
+  const variables: Record<string, string> = Object.fromEntries(named);
   for (const [name, secret] of Object.entries(secretEnv ?? {}))
     variables[name] = secrets[secret] as string;
   for (const [kind, ids] of Object.entries(devices))
@@ -87,19 +88,6 @@ export const FILES_VARIABLE = 'QUORATE_FILES_DIR';
 export interface ResolvedFile {
   readonly target: string;
   readonly content: string;
-}
-
-/** Returns the files of a service's run, and the function that fills in its references. */
-export function resolveConfig(config: RunConfig, resources: AttemptResources, filesDir: string) {
-  const values = new Map([['files.dir', filesDir], ...Object.entries(config.references ?? {})]);
-  for (const { name, port } of resources.instance?.ports ?? [])
-    values.set(`ports.${name}`, String(port));
-  const fill = (text: string): string => fillReferences(text, (name) => values.get(name));
-  const files: ResolvedFile[] = (config.files ?? []).map(({ target, content = '' }) => ({
-    target,
-    content: resources.files?.get(target) ?? fill(content),
-  }));
-  return { fill, files };
 }
 
 export interface UserIds {

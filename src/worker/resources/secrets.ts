@@ -7,9 +7,8 @@ import type { Clock, Timer } from '../../shared/clock.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
 import type { Logger } from '../../shared/logger.js';
 import type { AttemptResources } from './attempt-resources.js';
+import { MAX_SECRET_BYTES } from '../../model/secret.js';
 
-/** Linux limits an environment variable to 128 KiB. */
-const MAX_SECRET_BYTES = 65_536;
 /** How often the directory is read. */
 const SCAN_MS = 2000;
 /** The permission bits of other users: enter a directory, read a file. */

@@ -21,6 +21,7 @@ import { fetchResults } from './results.js';
 import type { Volumes } from '../volumes/volumes.js';
 
 import type { Attempt } from './attempt.js';
+import { describeUnset, isSecretId, toSecretName } from '../../model/secret.js';
 
 /** The executor for each type of `run`. */
 export interface Executors {
@@ -129,21 +130,37 @@ function execute(
 
 /** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
 function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
-  const { secrets, config } = attempt.assignment;
+  const { secrets } = attempt.assignment;
   if (secrets === undefined || secrets.length === 0) return null;
   try {
-    if (!attempt.isAdopted) {
-      const source = options.secrets();
-      if (source === null)
-        throw new Error(`the task needs ${secrets.join(', ')}, and this worker has no secrets`);
-      const files = new Map<string, string>();
-      for (const { target, secret } of config?.files ?? [])
-        if (secret !== undefined) files.set(target, source.readFile(secret));
-      attempt.resources = { ...attempt.resources, secrets: source.read(secrets), files };
-    }
+    if (!attempt.isAdopted)
+      attempt.resources = { ...attempt.resources, ...readValues(attempt, options) };
     attempt.mask = new SecretMask(attempt.resources.secrets);
     return null;
   } catch (error) {
     return codedFailure('secretMissing', (error as Error).message);
   }
+}
+
+/** An id has its value in the assignment, and a name in a file. Neither stands in for the other. */
+function readValues({ assignment }: Attempt, options: LaunchOptions) {
+  const { secrets: entries = [], secretValues = {}, config, run } = assignment;
+  const names = entries.filter((each) => !isSecretId(each));
+  const source = options.secrets();
+  if (source === null && names.length > 0)
+    throw new Error(`the task needs ${names.join(', ')}, and this worker has no secrets`);
+  const secrets = { ...source?.read(names) };
+  for (const id of entries.filter(isSecretId)) {
+    const value = secretValues[id];
+    if (value === undefined) throw new Error(describeUnset(id));
+    secrets[run.type === 'handler' ? toSecretName(id) : id] = value;
+  }
+  const files = new Map<string, string>();
+  for (const { target, secret } of config?.files ?? [])
+    if (secret !== undefined)
+      files.set(
+        target,
+        (isSecretId(secret) ? secrets[secret] : source?.readFile(secret)) as string,
+      );
+  return { secrets, files };
 }

@@ -103,6 +103,15 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     told: 'rollbackService service.changed api',
   },
   removeService: { input: named('api'), told: 'removeService service.changed api' },
+  setSecrets: {
+    input: { body: { application: 'shop', values: { A: 'a' } } },
+    told: 'setSecrets secret.set shop:A',
+  },
+  revertSecret: {
+    input: { ...named('shop:A'), body: { version: 1 } },
+    told: 'revertSecret secret.changed shop:A',
+  },
+  removeSecret: { input: named('shop:A'), told: 'removeSecret secret.removed shop:A' },
   createVolume: {
     input: { ...named('v'), body: { nodeId: 'n2' } },
     told: 'createVolume volume.creating v',

@@ -61,6 +61,8 @@ t.test(
         createExec: { command: ['true'] },
         continueExec: { instanceId: 'i' },
         rollbackService: {},
+        setSecrets: { application: 'a', values: {} },
+        revertSecret: { version: 1 },
         createVolume: { nodeId: 'n' },
         moveVolume: { nodeId: 'n' },
         upsertQueue: { concurrency: 2 },

@@ -62,6 +62,7 @@ const getRequests = (
   getService: eachConsistency((query) =>
     sim.call(manager, 'getService', { params: { id: 'never' }, query }),
   ),
+  listSecrets: eachConsistency((query) => sim.call(manager, 'listSecrets', { query })),
   listVolumes: eachConsistency((query) => sim.call(manager, 'listVolumes', { query })),
   getVolume: eachConsistency((query) =>
     sim.call(manager, 'getVolume', { params: { id: 'never' }, query }),

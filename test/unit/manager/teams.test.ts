@@ -179,6 +179,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     scaleService: { replicas: 1 },
     createExec: { command: ['true'] },
     continueExec: { instanceId: id },
+    setSecrets: { application: id, values: { A: 'a' } },
+    revertSecret: { version: 1 },
     createVolume: { nodeId: 'n' },
     moveVolume: { nodeId: 'n' },
     cancelTasks: { filter: { ids: [id] } },

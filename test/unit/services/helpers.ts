@@ -10,6 +10,7 @@ import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
 import type { ClusterVersion } from '../../../src/model/versions.js';
+import { FEATURES } from '../../../src/model/features.js';
 
 const STEP_MS = 50;
 const HEARTBEAT_MS = 1000;
@@ -33,7 +34,7 @@ export const callerOf = (role: Role, queues?: string[]): Partial<CallContext> =>
 /**
  * One manager and fake workers, on virtual time. The program `crash` exits at once, `slow` stays
  * in the state `starting`, and any other is healthy. The same holds for images; `missing` cannot be
- * pulled, and `locked` waits for its mount.
+ * pulled, and `locked` waits for its mount. A secret with the value `crash` acts like that program.
  */
 export class ServiceCluster {
   readonly sim: VirtualCluster;
@@ -101,7 +102,12 @@ export class ServiceCluster {
         id,
         address: id,
         labels: { zone },
-        capabilities: { programs: true, containers: true, handlers: ['work'] },
+        capabilities: {
+          programs: true,
+          containers: true,
+          handlers: ['work'],
+          features: Object.keys(FEATURES),
+        },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: 'i1',
         volumes: this.disks.get(id) ?? [],
@@ -230,7 +236,8 @@ export class ServiceCluster {
           items.push(this.#answerPreflight(worker, assignment, given));
           continue;
         }
-        const name = worker.id === this.brokenNodeId ? 'crash' : given;
+        const hasWrongSecret = Object.values(assignment.secretValues ?? {}).includes('crash');
+        const name = worker.id === this.brokenNodeId || hasWrongSecret ? 'crash' : given;
         if (run.type === 'exec') this.startTimes.push(this.nowMs);
         if (name === 'crash' || name === 'missing') {
           const result = name === 'crash' ? { exitCode: 3, output: 'boom' } : { error: 'no image' };

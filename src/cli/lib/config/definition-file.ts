@@ -181,7 +181,7 @@ export class DefinitionFile {
         throw this.errorAt(path, `${source}: ${(error as Error).message}`);
       }
     }
-    const isDeferred = findDeferred({}, [...parent, 'env']);
+    const isDeferred = findDeferred(this.#written as Fields, [...parent, 'env']);
     const escaped = mapFields(merged, (text) => escapeDeferred(text as string, isDeferred));
     return { ...service, env: isFields(env) ? { ...(escaped as Fields), ...env } : env };
   }
@@ -257,7 +257,7 @@ export class DefinitionFile {
       return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
     }
     if (key === 'content' && parent[2] === 'files') return this.#toText(field, path);
-    if (key === 'user') return this.#toText(field, path);
+    if (key === 'user' || key === 'username') return this.#toText(field, path);
     if (key === 'env_file' && parent[0] === 'services') throw this.errorAt(path, 'write envFile');
     if (TEXT_MAPS.includes(key))
       return mapFields(field, (text, name) => this.#toText(text, [...path, name]));

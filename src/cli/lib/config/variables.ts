@@ -53,6 +53,10 @@ function readExpression(text: string, at: number, scope: Scope, depth: number): 
   const [opening = '', name = '', operator = ''] = matchAt(OPENING, text, at) ?? [];
   const start = at + opening.length;
   const end = operator === '}' ? start : findEnd(text, start);
+  if (plain !== null && isSecret(plain[1] as string))
+    scope.fail(
+      `${plain[0]} works only in env and files, with its name in secrets at the top of the file`,
+    );
   if (opening === '' || end === 0)
     scope.fail(
       plain !== null && isReference(plain[1] as string)
@@ -89,14 +93,24 @@ export const escapeDeferred = (value: string, isDeferred: Scope['isDeferred']): 
 
 const isReference = (name: string): boolean => `\${${name}}`.search(SERVICE_REFERENCE) === 0;
 
+const isSecret = (name: string): boolean => name.startsWith('secrets.');
+
 /** The fields of a service that can have references. */
 const SERVICE_TEXTS =
   /^(command|entrypoint|env|files\.\d+\.content|(healthCheck|beforeRollout)\.command)(\.|$)/;
+/** Those of a schedule. */
+const TASK_TEXTS = /^(task|workflow\.tasks\.\d+)\.run\.(argv|command|entrypoint|env)\./;
 
 /** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
 export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {
+  // The manager refuses a secret in a command, and says why.
+  const takesSecrets =
+    Boolean((content as { secrets?: unknown[] }).secrets?.length) &&
+    (path[0] === 'services' || TASK_TEXTS.test(path.slice(2).join('.')));
+  const isDeclared = (name: string): boolean => takesSecrets && isSecret(name);
   if (path[0] === 'services')
-    return (name) => SERVICE_TEXTS.test(path.slice(2).join('.')) && isReference(name);
+    return (name) =>
+      SERVICE_TEXTS.test(path.slice(2).join('.')) && (isReference(name) || isDeclared(name));
   const names: string[] = [];
   type Section = { readonly [key: string]: Section | undefined };
   let section = content as Section | undefined;
@@ -105,7 +119,7 @@ export function findDeferred(content: object, path: FieldPath): Scope['isDeferre
     for (const declared of [section?.['parameters'], section?.['array']?.['matrix']])
       names.push(...Object.keys(declared ?? {}));
   }
-  return (name) => names.includes(name);
+  return (name) => names.includes(name) || isDeclared(name);
 }
 
 interface Schema {

@@ -135,6 +135,9 @@ export const toEventView = (
   type: getEventType(event) as EventType,
   ...event,
   ...(event.after === 'skipped' ? { before: null, reason: event.before as string } : null),
+  ...(event.kind === 'secret' && event.before
+    ? { before: null, version: Number(event.before) }
+    : null),
   ...(event.after === 'exec' ? { before: null, command: toCommand(event, caller) } : null),
   ...(event.after === 'preempted'
     ? { before: null, after: null, preemptedBy: toPreemptor(event, caller) }

@@ -2,7 +2,7 @@ import type { TaskId } from '../../../model/ids.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { GatedOption } from '../../../cluster/commands/versions.js';
-import type { ClusterVersion } from '../../../model/versions.js';
+import { type ClusterVersion, hasRule, RULES } from '../../../model/versions.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(
@@ -13,6 +13,8 @@ export const scheduleNotFound = (id: string): QuorateError =>
   new QuorateError('scheduleNotFound', `there is no schedule ${id}; quorate schedules lists them`);
 export const volumeNotFound = (name: string): QuorateError =>
   new QuorateError('volumeNotFound', `there is no volume ${name}: quorate volumes lists them`);
+export const secretNotFound = (id: string): QuorateError =>
+  new QuorateError('secretNotFound', `there is no secret ${id}: quorate secrets lists them`);
 
 export const serviceNotFound = (id: string): QuorateError =>
   new QuorateError('serviceNotFound', `there is no service ${id}: quorate services lists them`);
@@ -37,3 +39,10 @@ export const formatTooEarly = (
   { number }: ClusterVersion,
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;
+
+/** Throws while managers of the previous release, which know no secrets, may apply the log. */
+export function requireSecrets(state: { readonly version: ClusterVersion }): void {
+  if (hasRule(state, 'applicationSecrets')) return;
+  const gate = { option: 'a secret of an application', version: RULES.applicationSecrets.since };
+  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
+}

@@ -30,6 +30,7 @@ import { waitHandlers } from './waits.js';
 import { workerHandlers } from './workers.js';
 import { workflowHandlers } from './workflows/workflows.js';
 import { volumeHandlers } from './volumes.js';
+import { secretHandlers } from './secrets.js';
 
 export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
@@ -42,6 +43,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...serviceHandlers(options),
     ...execHandlers(options),
     ...volumeHandlers(options),
+    ...secretHandlers(options),
     ...nodeHandlers(options),
     ...workerHandlers(options),
     ...managerHandlers(options),

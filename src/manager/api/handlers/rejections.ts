@@ -14,12 +14,14 @@ import {
   volumeNotFound,
   superseded,
   taskNotFound,
+  secretNotFound,
 } from './errors.js';
 import {
   HISTORY_LIMITS,
   MAX_UNUSED_SIGNAL_BYTES,
   MAX_UNUSED_SIGNALS,
 } from '../../../model/history.js';
+import { describeUnset } from '../../../model/secret.js';
 
 /** A command, and who has proposed it where. */
 export interface Proposal {
@@ -164,6 +166,9 @@ const REJECTIONS: {
   serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
   volumeNotFound: ({ id }) => volumeNotFound(id),
   volumeConflict: ({ code, id, reason }) => ({ code, message: `volume ${id}: ${reason}` }),
+  secretNotFound: ({ id }) => secretNotFound(id),
+  secretUnset: ({ code, id }) => ({ code, message: describeUnset(id) }),
+  secretConflict: ({ code, id, reason }) => ({ code, message: `secret ${id}: ${reason}` }),
   ownerConflict: ({ code, kind, id, reason }) => ({ code, message: `${kind} ${id}: ${reason}` }),
   manifestRejected({ position, rejection }, proposal) {
     const { parts } = proposal.command as CommandOf<'applyManifest'>;
@@ -171,9 +176,9 @@ const REJECTIONS: {
   },
 
   outOfScope: ({ subject }, { caller }) => outOfScope(caller as Caller, subject),
-  permissionDenied: ({ code, kind, id }, { caller }) => ({
+  permissionDenied: ({ code, kind, id, usesSecret }, { caller }) => ({
     code,
-    message: `${kind} ${id} runs a program or a container, and token ${caller?.name} has the role submit: use a token with the role execute`,
+    message: `${kind} ${id} ${usesSecret ? 'uses a secret of its application' : 'runs a program or a container'}, and token ${caller?.name} has the role submit: use a token with the role execute`,
   }),
   tokenNotFound: ({ code, id }) => ({
     code,

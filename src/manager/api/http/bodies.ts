@@ -93,7 +93,9 @@ function parseText(whole: string, where: string): unknown {
   try {
     return parseDocument(text);
   } catch (error) {
-    throw new QuorateError('invalidRequest', `${where}: not JSON: ${(error as Error).message}`);
+    // V8 quotes the text around an unexpected token, which may be a secret.
+    const reason = (error as Error).message.replace(/, (\.{3})?".* is not valid JSON$/s, '');
+    throw new QuorateError('invalidRequest', `${where}: not JSON: ${reason}`);
   }
 }
 

@@ -70,10 +70,16 @@ interface JsonSchema {
   readonly pattern?: string;
   readonly minimum?: number;
   readonly maximum?: number;
+  /** It may be a secret, which no error repeats. */
+  readonly writeOnly?: boolean;
 }
 
 /** Finds the first invalid field. In a union, follows the most likely branch. */
 function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
+  if (schema.writeOnly) {
+    const found = mismatch({ ...schema, writeOnly: false }, value, path);
+    return found && { ...found, reason: found.reason.replace(/, got .*/s, '') };
+  }
   if (schema.anyOf !== undefined) return unionMismatch(schema, value, path);
   const fail = (reason: string): FieldProblem => ({ path, reason });
   const allowed = allowedValues(schema);

@@ -487,6 +487,7 @@ export class ContainerAttempt implements RunningAttempt {
       pullImage(image, {
         docker: this.#context.docker,
         clock: this.#context.clock,
+        login: this.#assignment.registryLogin,
         timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
         signal: this.#preparing.signal,
         progress: (fraction, message) => this.#hooks.progress(fraction, message),

@@ -21,7 +21,6 @@ import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
-  resolveConfig,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import { findDigest } from './image.js';
@@ -37,6 +36,8 @@ import { waitAtMost } from '../../../client/retry.js';
 import type { AttemptContext } from './context.js';
 import { renameKeepingMark, type StopMark } from './stop-marks.js';
 import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
+import { POSITIONS_VARIABLE, recoverSecrets, resolveRun } from '../../resources/resolve-run.js';
+import { isSecretId } from '../../../model/secret.js';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */
@@ -152,8 +153,7 @@ export class ContainerExecutor implements Executor {
     if (assignment.instance !== undefined)
       for (const { path } of volumes) this.#volumePaths.add(path);
     const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
-    const { fill, files } = resolveConfig(config ?? {}, resources, '');
-    const resolved = config === undefined ? run : mapRunTexts(run, fill);
+    const { run: resolved, fill, files, positions } = resolveRun(run, assignment, resources, '');
     const network = this.#joinNetwork(assignment, run);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
       network,
@@ -176,6 +176,7 @@ export class ContainerExecutor implements Executor {
       variables: {
         ...toEnvironment({ ...resources, volumes: inside }, inherited, config),
         ...(files.length > 0 && { [FILES_VARIABLE]: '' }),
+        ...(positions !== null && { [POSITIONS_VARIABLE]: positions }),
       },
       volumes: volumes.map(({ path, target, readOnly, shared }) => ({
         source: path,
@@ -231,7 +232,7 @@ export class ContainerExecutor implements Executor {
 
   /** They have no variables, secrets or contents of files, because monitoring tools export labels. */
   #createLabels(
-    assignment: Assignment,
+    { secretValues: _values, registryLogin: _login, ...assignment }: Assignment,
     { env: _, ...run }: ContainerRun,
     { devices, instance }: AttemptResources,
   ): Record<string, string> {
@@ -358,9 +359,10 @@ export class ContainerExecutor implements Executor {
         instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
       const env = Object.fromEntries(Config.Env.map((each) => each.split(/=(.*)/s, 2)));
       // These values must be masked in its output, even if the files have changed since.
+      const { secrets: entries = [] } = assignment;
       const secretEnv =
         config?.secretEnv ??
-        Object.fromEntries((assignment.secrets ?? []).map((name) => [name, name]));
+        Object.fromEntries(entries.filter((each) => !isSecretId(each)).map((name) => [name, name]));
       const secrets = Object.fromEntries(
         Object.entries(secretEnv).map(([name, secret]) => [secret, env[name]]),
       );
@@ -371,6 +373,7 @@ export class ContainerExecutor implements Executor {
         files.set(target, content);
         if (secret !== undefined) secrets[secret] ??= content.trimEnd();
       }
+      const filled = entries.some(isSecretId) ? recoverSecrets(env, files) : {};
       // The references in its variables were filled in already, and a restart must not do it again.
       const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
       this.#adoptedClusterId = Labels['quorate.cluster'] ?? '';
@@ -382,7 +385,7 @@ export class ContainerExecutor implements Executor {
           ...(instance && { instance: { ...instance, imageDigest } }),
         },
         ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
-        resources: { ...resources, secrets, files },
+        resources: { ...resources, secrets: { ...filled, ...secrets }, files },
       };
     } catch (error) {
       if (error instanceof DockerUnavailableError) throw error;

@@ -1,7 +1,9 @@
 import type { Clock } from '../../../shared/clock.js';
 import type { ExecutorHooks } from '../executor.js';
 import { DockerApiError, type DockerClient, type PullEvent } from './client.js';
-import { findRegistryLogin } from './registry-login.js';
+import { findRegistryLogin, toServerAddress } from './registry-login.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { SecretMask } from '../mask.js';
 
 /** Each progress report is a write to the cluster's log. */
 const MIN_PROGRESS_INTERVAL_MS = 1000;
@@ -17,6 +19,8 @@ export class ImagePullError extends Error {
 interface PullOptions {
   readonly docker: DockerClient;
   readonly clock: Clock;
+  /** The application's login for the image's registry, which is tried before the worker's own. */
+  readonly login?: Assignment['registryLogin'];
   /** 0 for no limit. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
@@ -31,13 +35,17 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
   const signal = AbortSignal.any([options.signal, timeout.signal]);
   progress(null, `pulling the image ${image}`);
   let loginError = '';
-  // A public image needs no login, so the pull is tried anyway.
-  const login = await findRegistryLogin(image, signal).catch((error: Error) => {
-    loginError = ` (no login was sent: ${error.message})`;
-    return null;
-  });
+  let refusal: string | null = '';
   try {
-    await docker.pull(image, login, signal, trackProgress(image, options));
+    if (options.login) refusal = await pullAs(options.login, image, { ...options, signal });
+    if (refusal !== null) {
+      // A public image needs no login, so the pull is tried anyway.
+      const login = await findRegistryLogin(image, signal).catch((error: Error) => {
+        loginError = ` (no login was sent: ${error.message})`;
+        return null;
+      });
+      await docker.pull(image, login, signal, trackProgress(image, options));
+    }
     progress(null, null);
   } catch (error) {
     if (timeout.signal.aborted)
@@ -49,14 +57,34 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
     throw error.status === 404 && loginError === ''
       ? new ImagePullError(
           'imageNotFound',
-          `image ${image} does not exist, or its registry does not allow this node to pull it: ${error.message}`,
+          `image ${image} does not exist, or its registry does not allow this node to pull it: ${refusal}${error.message}`,
         )
       : new ImagePullError(
           'imagePullFailed',
-          `image ${image} could not be pulled: ${error.message}${loginError}`,
+          `image ${image} could not be pulled: ${refusal}${error.message}${loginError}`,
         );
   } finally {
     timer?.cancel();
+  }
+}
+
+/**
+ * Returns null after a success, or else the beginning of an error's text. Every error of the engine
+ * counts, because a refused login has no status of its own there.
+ */
+async function pullAs(
+  { registry, username, password }: NonNullable<PullOptions['login']>,
+  image: string,
+  options: PullOptions,
+): Promise<string | null> {
+  const login = { username, password, serveraddress: toServerAddress(registry) };
+  try {
+    await options.docker.pull(image, login, options.signal, trackProgress(image, options));
+    return null;
+  } catch (error) {
+    if (!(error instanceof DockerApiError)) throw error;
+    const reason = new SecretMask({ password }).text(error.message);
+    return `with the application's login as ${username}: ${reason}. Without it: `;
   }
 }
 

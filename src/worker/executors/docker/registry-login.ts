@@ -7,11 +7,15 @@ import {
   type RegistryLogin,
   readDockerConfig,
 } from './docker-config.js';
+import { getRegistry } from '../../../protocol/image-name.js';
 
 /** The key under which `docker login` stores Docker Hub's login. */
 const DOCKER_HUB = 'https://index.docker.io/v1/';
 /** A helper can wait for a passphrase that nobody will type. */
 const HELPER_TIMEOUT_MS = 60_000;
+
+export const toServerAddress = (registry: string): string =>
+  registry === 'docker.io' ? DOCKER_HUB : registry;
 
 /**
  * Returns the login that `docker pull` would send for this image, or null. Rejects if the
@@ -23,9 +27,7 @@ export async function findRegistryLogin(
   signal: AbortSignal,
   environment: NodeJS.ProcessEnv = process.env,
 ): Promise<RegistryLogin | null> {
-  const [first = ''] = image.split('/');
-  const hasHost = image.includes('/') && /[.:A-Z]|^localhost$/.test(first);
-  const registry = hasHost && !/^(index\.)?docker\.io$/.test(first) ? first : DOCKER_HUB;
+  const registry = toServerAddress(getRegistry(image));
   const variable = parseConfig(environment['DOCKER_AUTH_CONFIG'] ?? '', 'DOCKER_AUTH_CONFIG');
   const override = findStoredLogin(variable, registry);
   if (override !== null) return override;

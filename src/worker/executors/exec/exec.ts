@@ -3,7 +3,6 @@ import { userInfo } from 'node:os';
 import { isAbsolute, join } from 'node:path';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
-import { mapRunTexts } from '../../../model/parameters.js';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -31,7 +30,6 @@ import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
-  resolveConfig,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import type {
@@ -57,6 +55,7 @@ import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
 import { errorToOutcome } from '../errors.js';
 import { isResultPurged, RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
 import { readValueFile, succeedWith } from '../value-file.js';
+import { resolveRun } from '../../resources/resolve-run.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [
@@ -166,11 +165,11 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         scratch = scratches.create((path) => {
           if (readResults !== undefined)
             resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
-          if (config === undefined) return;
+          if (config === undefined && assignment.secretValues === undefined) return;
           const directory = join(path, 'files');
-          const { fill, files } = resolveConfig(config, allocated, directory);
+          const { run: filled, files } = resolveRun(run, assignment, allocated, directory);
           scratches.writeFiles(directory, files);
-          resolved = mapRunTexts(run, fill);
+          resolved = filled;
           if (files.length > 0) Object.assign(variables, { [FILES_VARIABLE]: directory });
         });
       } catch (error) {

@@ -15,6 +15,7 @@ import { computeServiceAlerts } from './service-alerts.js';
 import { computeSpreadAlerts } from './spread-alerts.js';
 import { computeUnschedulableAlerts } from './unschedulable-alerts.js';
 import { computeWorkflowAlerts } from './workflow-alerts.js';
+import { computeSecretAlerts } from './secret-alerts.js';
 
 const MAX_NAMED_NODES = 5;
 
@@ -40,7 +41,12 @@ export function computeAlerts(
     // These concern the machines and limits of the whole cluster, which a team does not operate.
     ...(leadership === null || scope !== undefined
       ? []
-      : [...leadership.alerts(), ...computeBackupAlerts(options), ...computeFlagAlerts(replica)]),
+      : [
+          ...leadership.alerts(),
+          ...computeBackupAlerts(options),
+          ...computeSecretAlerts(options),
+          ...computeFlagAlerts(replica),
+        ]),
     ...computeLostNodeAlerts(state, scope),
     ...computeFirewallAlerts(state, scope),
     ...listTrouble(state, scope),

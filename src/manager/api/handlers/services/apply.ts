@@ -62,6 +62,11 @@ import { createMountCheck } from './mount-writers.js';
 import { createWriterCheck } from './writers.js';
 import { describePorts, describeTag } from './notes.js';
 import { checkNewServiceId, checkSideEffects } from './rights.js';
+import { listSecretIds } from '../../../../model/secret.js';
+import { FileSecrets } from './file-secrets.js';
+import { planRegistries } from './registries.js';
+import { diffPins } from './secret-notes.js';
+import { pinSecrets, isUpToDate } from '../../../../cluster/queries/secrets.js';
 
 type Change = ApplyResult['changes'][number];
 
@@ -89,7 +94,9 @@ export async function applyManifest(
   await replica.read();
   const names = createNames(replica.state, manifest, query, caller);
   const { application } = names;
-  const all = await planItems(options, manifest, query, names, caller);
+  const secrets = new FileSecrets(replica.state, manifest);
+  const registries = planRegistries(replica.state, manifest, query.prune === 'true', caller);
+  const all = await planItems(options, manifest, query, names, secrets, caller);
   const items = all.filter(({ change }) => change.action !== 'keep');
   const command: CommandOf<'applyManifest'> = {
     type: 'applyManifest',
@@ -98,6 +105,8 @@ export async function applyManifest(
     adopts: [...names.adopts],
     ...(manifest.singleNode && { singleNode: true }),
     replace: query.replace === 'true',
+    ...(secrets.ids.length > 0 && { secrets: secrets.ids }),
+    ...(registries.updates.length > 0 && { registries: registries.updates }),
     ...(caller?.queues && { scope: caller.queues }),
   };
   const locate = (position: number, rejection: Rejection) =>
@@ -120,6 +129,7 @@ export async function applyManifest(
     );
   const written = listWrittenVolumes(items);
   const changes = [
+    ...registries.changes,
     ...withSingleNode(
       replica.state,
       command,
@@ -187,6 +197,7 @@ async function planItems(
   manifest: Manifest,
   query: QueryOf<'apply'>,
   names: FileNames,
+  secrets: FileSecrets,
   caller: Caller | null,
 ): Promise<NamedItem[]> {
   const { replica } = options;
@@ -231,7 +242,7 @@ async function planItems(
   await add('service', manifest.services, (name, value) => {
     const id = ids.get(name) as string;
     const origin = { path: query.source ?? null };
-    const context = { loads, find, application, origin };
+    const context = { loads, find, application, origin, secrets };
     const definition = names.withVolumeIds(
       manifest.singleNode ? withSingleNodeDefaults(value) : value,
     );
@@ -244,7 +255,7 @@ async function planItems(
   const budget = new ExpansionBudget();
   const scheduleIds = await add('schedule', manifest.schedules, async (name, value) => {
     const body = names.toScheduleBody(name, value);
-    const item = await planSchedule(options, body, application, caller, budget);
+    const item = await planSchedule(options, body, { application, secrets }, caller, budget);
     return { ...item, tasks: body.workflow?.tasks ?? [body.task ?? {}] };
   });
   const unscheduled = planScheduleRemovals(replica.state, application, scheduleIds, caller?.queues);
@@ -331,13 +342,19 @@ function planQueue(
 async function planSchedule(
   options: HandlersOptions,
   body: ScheduleBody,
-  application: string,
+  { application, secrets }: Pick<FileContext, 'application' | 'secrets'>,
   caller: Caller | null,
   budget: ExpansionBudget,
 ): Promise<Item> {
   const { replica } = options;
   const { schedule: parsed } = await parseSchedule(options, body, caller);
-  const schedule = { ...parsed, task: withOptions(parsed.task, { application }) };
+  secrets.check(body);
+  const schedule = {
+    ...parsed,
+    task: withOptions(secrets.bindSchedule(parsed.task), { application }),
+  };
+  if (listSecretIds(schedule.task.options).length > 0 && caller && !allows(caller.role, 'execute'))
+    throw permissionDenied(caller, 'execute');
   const command = toUpsertCommand(replica, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
@@ -448,6 +465,7 @@ interface FileContext {
   readonly find: ServiceFinder;
   readonly application: string;
   readonly origin: FileOrigin;
+  readonly secrets: FileSecrets;
 }
 
 function planService(
@@ -455,17 +473,19 @@ function planService(
   id: string,
   definition: ServiceDefinition,
   caller: Caller | null,
-  { loads, find, application, origin }: FileContext,
+  { loads, find, application, origin, secrets }: FileContext,
 ): Item {
   if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
   const { state } = replica;
-  const parsed = parseService(replica, id, definition, caller, find, application);
+  secrets.check(definition);
+  const { settings, template } = parseService(replica, id, definition, caller, find, application);
+  const parsed = { settings, template: secrets.bindService(template) };
   checkNewServiceId(state, id, caller);
   const tokenId = caller?.token ?? '';
   const command = { type: 'upsertService', ...parsed, tokenId, origin } as const;
   const existing = state.services.byId.get(id);
   const current = existing && getVersion(existing);
-  const replacesInstances = current !== undefined && !isSame(current.template, parsed.template);
+  const replacesInstances = current !== undefined && !isUpToDate(state, current, parsed.template);
   const acceptsRollback = !replacesInstances && existing?.rollout.state === 'rolledBack';
   const isRetry = !replacesInstances && existing?.rollout.state === 'failed';
   const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
@@ -483,6 +503,9 @@ function planService(
         ),
         ...diffServices([current, parsed], ...rollouts),
       ];
+  fields.push(
+    ...diffPins(isNew ? {} : current.secrets, pinSecrets(state, parsed.template).secrets),
+  );
   return {
     change: {
       kind: 'service',

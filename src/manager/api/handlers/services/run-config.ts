@@ -14,6 +14,7 @@ import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { listTmpfsTargets } from '../../../../model/options/engine.js';
+import { toSecretName } from '../../../../model/secret.js';
 
 const MAX_FILES_BYTES = 128 << 10;
 /** Names without control characters, none of which is `.` or `..`. */
@@ -41,9 +42,14 @@ export function parseRunConfig(definition: ServiceDefinition) {
 }
 
 /** The fields of a definition from which `parseRunConfig` has made these. */
-export function toConfigFields({ task, secretEnv, files }: InstanceTemplate): object {
+export function toConfigFields({ task, secretEnv, files: stored }: InstanceTemplate): object {
+  const files = stored?.map((file) =>
+    file.secret ? { ...file, secret: toSecretName(file.secret) } : file,
+  );
   if (secretEnv === undefined) return { files };
-  const pairs = Object.entries(secretEnv);
+  const pairs = Object.entries(secretEnv).map(
+    ([name, entry]) => [name, toSecretName(entry)] as const,
+  );
   const secrets = pairs.flatMap(([name, secret]) => (name === secret ? name : []));
   const renamed = pairs.flatMap(([name, secret]) => (name === secret ? [] : [[name, { secret }]]));
   const env = { ...(task.run as { env?: object }).env, ...Object.fromEntries(renamed) };

@@ -32,6 +32,12 @@ import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
 import { describeDependencies } from './notes.js';
+import {
+  describeSecretFailure,
+  diffPins,
+  listRotatedSecrets,
+  listSecretWarnings,
+} from './secret-notes.js';
 
 const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);
 
@@ -68,10 +74,12 @@ export function toSummary(
   // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
   const isIdle = service.replicas === 0 && !hasWork;
   const settled = isDegraded ? 'degraded' : 'ready';
-  const { failure } = rollout;
+  const failure = rollout.failure && failureView(replica, rollout.failure);
+  const secrets = listRotatedSecrets(service);
   const warnings = [
     ...listImageVolumeWarnings(service, template),
     ...describeDependencies(replica, service, all),
+    ...listSecretWarnings(replica.state, service),
   ];
   const awaitsPreflight = service.preflights?.some(
     (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
@@ -89,7 +97,11 @@ export function toSummary(
       state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
       failures: rollout.failures,
       startedAt: toDate(replica, rollout.startedAt),
-      failure: failure && failureView(replica, failure),
+      failure: failure && {
+        ...failure,
+        reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
+      },
+      ...(secrets.length > 0 && { secrets }),
     },
     ...(((hold && isUpdating) || awaitsPreflight) && { held: true }),
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
@@ -107,7 +119,11 @@ function diffVersions(...versions: [ServiceVersion, ServiceVersion]) {
   const fields = diffServices(versions, { replicas: null }, { replicas: null });
   const digests = versions.map(({ imageDigest }) => ({ imageDigest }));
   const isPinned = digests.every(({ imageDigest }) => imageDigest !== null);
-  return [...fields, ...(isPinned ? diff(digests[0], digests[1]) : [])];
+  return [
+    ...fields,
+    ...diffPins(versions[0].secrets, versions[1].secrets),
+    ...(isPinned ? diff(digests[0], digests[1]) : []),
+  ];
 }
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {

@@ -1,0 +1,122 @@
+import { readFileSync } from 'node:fs';
+import type { Command } from 'commander';
+import { APPLICATION_PATTERN } from '../../model/application.js';
+import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
+import type { SecretView } from '../../protocol/schemas/secrets.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  createListCommand,
+  forEachId,
+  withClient,
+} from '../lib/command.js';
+import { parseEnvFile } from '../lib/config/env-file.js';
+import { UsageError } from '../lib/exit.js';
+import { formatTime, printList, printResult, printStderr } from '../lib/output.js';
+import { parseInteger, parseOptional } from '../lib/parse.js';
+import { readSecret } from '../lib/read-secret.js';
+import { column, formatItems, numberColumn } from '../lib/table.js';
+
+export const command = (): Command =>
+  createListCommand('secrets', 'List the secrets of applications. No command shows a value.')
+    .argument('[name]', 'only those of this application')
+    .action((application: string | undefined, flags: ClusterFlags) =>
+      withClient(flags, async ({ secrets }) =>
+        printList(flags, await secrets.list(application), formatSecrets, 'no secrets'),
+      ),
+    )
+    .addCommand(
+      createChange('set', 'Set a secret from stdin or a hidden prompt. It restarts nothing.')
+        .argument('[name]', 'the secret')
+        // Node.js would take --env-file for a flag of its own.
+        .option('--from <file>', 'set each NAME=VALUE of this env file instead; - for stdin')
+        .allowExcessArguments()
+        .action(set),
+    )
+    .addCommand(
+      createChange('revert', 'Make an earlier value the current one. It restarts nothing.')
+        .argument('<name>', 'the secret')
+        .option('--to <version>', 'default: the previous one')
+        .action((application: string, name: string, flags: ClusterFlags & { to?: string }) => {
+          const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
+          return withClient(flags, async ({ secrets }) => {
+            const secret = await secrets.revert(application, name, version);
+            printResult(flags, secret, formatChange(secret, 'is back'));
+          });
+        }),
+    )
+    .addCommand(
+      createChange('remove', 'Delete secrets with all their values, unless they are in use.')
+        .argument('<name...>', 'the secrets')
+        .action((application: string, names: string[], flags: ClusterFlags) =>
+          withClient(flags, ({ secrets }) =>
+            forEachId(names, async (name) => {
+              await secrets.delete(application, name);
+              printResult(flags, { application, name }, `${name} is deleted`);
+            }),
+          ),
+        ),
+    );
+
+const createChange = (name: string, description: string): Command =>
+  createClusterCommand(name, description).argument('<application>', 'the name in its file');
+
+/** Its errors repeat no argument, because a wrong one may be a value. */
+async function set(
+  application: string,
+  name: string | undefined,
+  flags: ClusterFlags & { readonly from?: string },
+  { args }: Command,
+): Promise<void> {
+  if (args.length > 2 || args.some((each) => each.includes('=')))
+    throw new UsageError(
+      'other users can see the arguments of a command: give the value on stdin or at the prompt',
+    );
+  if (!new RegExp(APPLICATION_PATTERN).test(application))
+    throw new UsageError('name the application first: quorate secrets set APPLICATION NAME');
+  if ((name === undefined) === (flags.from === undefined))
+    throw new UsageError('give either the name of a secret, or --from FILE');
+  if (name !== undefined && !new RegExp(APPLICATION_SECRET_PATTERN).test(name))
+    throw new UsageError(
+      'a name has up to 90 letters, digits, _ . and -, and does not end in .url',
+    );
+  const values = name ? { [name]: await readSecret(name) } : readEnvFile(flags.from as string);
+  await withClient(flags, async (client) => {
+    const { secrets, changed, warnings } = await client.secrets.set(application, values);
+    for (const secret of secrets) {
+      const isChanged = changed.includes(secret.name);
+      const text = formatChange(secret, isChanged ? 'is set' : 'is unchanged');
+      printResult(flags, { ...secret, changed: isChanged }, text);
+    }
+    for (const { code, text } of warnings) printStderr(`warning [${code}]: ${text}`);
+  });
+}
+
+function readEnvFile(path: string): Record<string, string> {
+  try {
+    const values = parseEnvFile(readFileSync(path === '-' ? 0 : path, 'utf8'), process.env);
+    if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
+    return values;
+  } catch (error) {
+    throw new UsageError(`--from ${path}: ${(error as Error).message}`);
+  }
+}
+
+const formatChange = ({ name, version, outdatedServices }: SecretView, change: string): string =>
+  [
+    `${name} ${change}, at version ${version}`,
+    ...outdatedServices.map(
+      (id) => `  service ${id} is behind: apply its file, or run quorate services restart ${id}`,
+    ),
+  ].join('\n');
+
+const formatSecrets = (secrets: readonly SecretView[]): string =>
+  formatItems(secrets, [
+    column('APPLICATION', ({ application }) => application),
+    column('NAME', ({ name }) => name),
+    numberColumn('VERSION', ({ version }) => String(version)),
+    column('STORED', ({ storedVersions }) => storedVersions.join(',') || 'missing'),
+    column('CHANGED', ({ updatedAt }) => formatTime(updatedAt)),
+    column('BEHIND', ({ outdatedServices }) => outdatedServices.join(', ') || '-'),
+    column('USED BY', ({ usedBy }) => usedBy.join(', ') || '-', { shrinks: true }),
+  ]);

@@ -1,0 +1,40 @@
+import { isUtf8 } from 'node:buffer';
+import { createInterface } from 'node:readline';
+import { MAX_SECRET_BYTES } from '../../model/secret.js';
+import { UsageError } from './exit.js';
+
+/** Reads a value from stdin or, on a terminal, from a prompt without echo. Throws UsageError. */
+export async function readSecret(name: string): Promise<string> {
+  const value = process.stdin.isTTY ? await prompt(name) : await readPipe();
+  // The usual cause is a command before the pipe that has failed.
+  if (value === '') throw new UsageError(`no value was given for ${name}: nothing was changed`);
+  return value;
+}
+
+async function readPipe(): Promise<string> {
+  let bytes = Buffer.alloc(0);
+  for await (const chunk of process.stdin) {
+    bytes = Buffer.concat([bytes, chunk]);
+    if (bytes.length > MAX_SECRET_BYTES + '\r\n'.length)
+      throw new UsageError(`a secret may have at most ${MAX_SECRET_BYTES} bytes`);
+  }
+  if (!isUtf8(bytes)) throw new UsageError('the value is not text: store it as base64');
+  // `echo` ends a single line. A longer text keeps its end, which a key of OpenSSH needs.
+  return bytes.toString().replace(/^([^\n]*?)\r?\n$/, '$1');
+}
+
+async function prompt(name: string): Promise<string> {
+  // This turns off the echo of the terminal, and has no output for its own.
+  const reader = createInterface({ input: process.stdin, terminal: true });
+  process.stderr.write(`Value of ${name} (hidden): `);
+  const lines: string[] = [];
+  // The other lines of a pasted text arrive in the same turn.
+  reader.on('line', (line) => {
+    if (lines.push(line) === 1) setImmediate(() => reader.close());
+  });
+  await new Promise((resolve) => reader.once('close', resolve));
+  process.stderr.write('\n');
+  if (lines.length > 1 || (lines.length === 1 && reader.line !== ''))
+    throw new UsageError('the prompt takes one line: give a longer value on stdin, with < FILE');
+  return lines[0] ?? '';
+}

@@ -1,0 +1,65 @@
+import { toSecretId } from '../../model/secret.js';
+import { QuorateError } from '../../protocol/errors.js';
+import type { SecretView, SetSecretsResult } from '../../protocol/schemas/secrets.js';
+import type { Caller } from '../caller.js';
+import type { List } from '../list.js';
+
+/**
+ * `client.secrets`: the secrets of applications (docs/guides/secrets.md). No call returns a value.
+ * A change needs the role execute for the whole application.
+ */
+export class SecretsApi {
+  readonly #caller: Caller;
+
+  constructor(caller: Caller) {
+    this.#caller = caller;
+  }
+
+  /** The secrets of one application or of all, sorted by application and name. */
+  list(application?: string): List<SecretView> {
+    const query = application === undefined ? {} : { application };
+    return this.#caller.list('listSecrets', { query }, (page) => page.secrets);
+  }
+
+  /**
+   * Sets values by name, all or none. Each is a text of at most 64 KiB. The application need not
+   * exist yet. Services keep their values until their next apply or restart.
+   *
+   * @throws QuorateError invalidRequest, permissionDenied, upgradeUnfinished; secretConflict if the
+   * secrets would take too much space.
+   */
+  async set(
+    application: string,
+    values: Readonly<Record<string, string>>,
+  ): Promise<SetSecretsResult> {
+    // JSON would drop an unset variable of the environment, and the old value would stay unnoticed.
+    for (const [name, value] of Object.entries(values))
+      if (value === undefined)
+        throw new QuorateError('invalidRequest', `values.${name} is undefined: give a text`);
+    return this.#caller.request('setSecrets', { body: { application, values } });
+  }
+
+  /**
+   * Makes one of its `storedVersions` the current one, by default the previous. It restarts nothing.
+   *
+   * @throws QuorateError secretNotFound; secretConflict if it has no such value.
+   */
+  async revert(application: string, name: string, version?: number): Promise<SecretView> {
+    const id = toSecretId(application, name);
+    // The request names a version, so that its retry does not undo it.
+    const secret = (await this.list(application)).find((each) => each.name === name);
+    if (version === undefined && secret?.previousVersion === null)
+      throw new QuorateError('secretConflict', `secret ${id} has no previous value: set one`);
+    const body = { version: version ?? secret?.previousVersion ?? 1 };
+    return this.#caller.request('revertSecret', { params: { id }, body });
+  }
+
+  /**
+   * Deletes a secret with all its values.
+   *
+   * @throws QuorateError secretNotFound; secretConflict while it is in use.
+   */
+  delete(application: string, name: string): Promise<void> {
+    return this.#caller.remove('removeSecret', toSecretId(application, name), 'secretNotFound');
+  }
+}

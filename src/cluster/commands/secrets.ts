@@ -1,0 +1,189 @@
+import type { CommandOf, Outcome, Rejection } from '../../model/command.js';
+import { findValue, type Secret, toSecretId, toSecretOwner } from '../../model/secret.js';
+import type { Service } from '../../model/service.js';
+import {
+  findSecretUsers,
+  listLostPins,
+  listPinningVersions,
+  listServicesOf,
+} from '../queries/secrets.js';
+import { secretBytes } from '../state/secrets.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
+import { putService } from './rollouts.js';
+
+/* Secrets have limits of their own, so that a rotation works beside a backlog that fills the state. */
+const MAX_APPLICATION_MIB = 1;
+const MAX_CLUSTER_MIB = 16;
+const MAX_NAMED_USERS = 10;
+
+const conflict = (id: string, reason: string): Outcome => ({ code: 'secretConflict', id, reason });
+
+/** Returns null if all these secrets have a value. */
+export function checkSecrets({ secrets }: ClusterState, ids: readonly string[]): Rejection | null {
+  const id = ids.find((each) => !secrets.available.has(each));
+  return id === undefined ? null : { code: 'secretUnset', id };
+}
+
+/** Sets all values, or none. */
+export function setSecrets(
+  context: ApplyContext,
+  { application, values }: CommandOf<'setSecrets'>,
+): Outcome {
+  const { state, index } = context;
+  const { secrets } = state;
+  const trim = createTrimmer(state, application);
+  const given = values.map(([name, value]) =>
+    withValue(state, toSecretId(application, name), value),
+  );
+  const changed = given.filter((each) => each !== secrets.byId.get(each.id)).map(trim);
+  const growthBytes = sumBytes(changed) - sumBytes(changed.map(({ id }) => secrets.byId.get(id)));
+  for (const [whose, usedBytes, maxMiB] of [
+    [`application ${application}`, sumBytes(secrets.listOf(application)), MAX_APPLICATION_MIB],
+    ['the cluster', secrets.bytes, MAX_CLUSTER_MIB],
+  ] as const)
+    if (growthBytes > 0 && usedBytes + growthBytes > maxMiB * 2 ** 20)
+      return conflict(
+        (changed[0] as Secret).id,
+        `the secrets of ${whose} would take over ${maxMiB} MiB: remove some`,
+      );
+  for (const service of listServicesOf(state, application))
+    replaceLostPins(context, service, given);
+  for (const secret of changed) putSecret(context, secret, 'set');
+  return { code: 'ok', revision: index };
+}
+
+const sumBytes = (secrets: readonly (Secret | undefined)[]): number =>
+  secrets.reduce((sum, secret) => sum + secretBytes(secret), 0);
+
+/** A value that is still stored keeps its number, so that the services which have it stay as they are. */
+function withValue(state: ClusterState, id: string, value: string): Secret {
+  const secret = state.secrets.byId.get(id) ?? { id, ...NEW_SECRET };
+  const known = secret.values.find((each) => each.value === value);
+  if (known !== undefined) return withCurrent(state, secret, known.version);
+  const version = secret.lastVersion + 1;
+  const values = [...secret.values, { version, value }];
+  return withCurrent(state, { ...secret, values, lastVersion: version }, version);
+}
+
+const NEW_SECRET: Omit<Secret, 'id'> = {
+  version: 0,
+  previousVersion: null,
+  lastVersion: 0,
+  values: [],
+  logins: [],
+  updatedAt: 0,
+};
+
+function withCurrent({ nowMs }: ClusterState, secret: Secret, version: number): Secret {
+  if (version === secret.version) return secret;
+  const previousVersion = findValue(secret) === undefined ? null : secret.version;
+  return { ...secret, version, previousVersion, updatedAt: nowMs };
+}
+
+/** A version that waits for a lost value takes the given one. Call it before that is stored. */
+function replaceLostPins(context: ApplyContext, service: Service, given: readonly Secret[]): void {
+  const pinning = listPinningVersions(context.state, service);
+  const versions = service.versions.map((each) => {
+    const lost = pinning.includes(each) ? listLostPins(context.state, each) : [];
+    const pins = given.flatMap(({ id, version }) => (lost.includes(id) ? [[id, version]] : []));
+    if (pins.length === 0) return each;
+    return { ...each, secrets: { ...each.secrets, ...Object.fromEntries(pins) } };
+  });
+  if (versions.some((each, index) => each !== service.versions[index]))
+    putService(context, { ...service, versions }, false);
+}
+
+/** Returns a function that drops the values which are not current, previous or in use. */
+function createTrimmer(state: ClusterState, application: string): (secret: Secret) => Secret {
+  const pinning = listServicesOf(state, application).flatMap((service) =>
+    listPinningVersions(state, service),
+  );
+  return (secret) => {
+    const values = secret.values.filter(
+      ({ version }) =>
+        version === secret.version ||
+        version === secret.previousVersion ||
+        pinning.some(({ secrets }) => secrets?.[secret.id] === version),
+    );
+    return values.length === secret.values.length ? secret : { ...secret, values };
+  };
+}
+
+/** Called when the rollout or the removal of a service has ended. */
+export function dropUnusedValues(state: ClusterState, { application = '', versions }: Service) {
+  if (versions.every(({ secrets }) => secrets === undefined)) return;
+  for (const secret of state.secrets.listOf(application).map(createTrimmer(state, application)))
+    if (secret !== state.secrets.byId.get(secret.id)) state.secrets.put(secret);
+}
+
+function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'reverted'): void {
+  const { state } = context;
+  const wasAvailable = state.secrets.available.has(secret.id);
+  state.secrets.put(secret);
+  recordEvent(state, secret, change);
+  if (wasAvailable) return;
+  state.queues.observer?.applicationMoved();
+  context.placeable = true;
+}
+
+/** The event holds the version in place of a former state. Its queue is the scope that may see it. */
+const recordEvent = ({ recorder }: ClusterState, { id, version }: Secret, change: string | null) =>
+  recorder.record('secret', id, String(version), change, `${toSecretOwner(id)}.*`);
+
+/** Makes a stored version the current one again. The one that it replaces becomes the previous. */
+export function revertSecret(
+  context: ApplyContext,
+  { id, version }: CommandOf<'revertSecret'>,
+): Outcome {
+  const { state, index } = context;
+  const secret = state.secrets.byId.get(id);
+  if (secret === undefined) return { code: 'secretNotFound', id };
+  if (findValue(secret, version) === undefined)
+    return conflict(
+      id,
+      `it has no value of version ${version}: quorate secrets lists those it has`,
+    );
+  const trim = createTrimmer(state, toSecretOwner(id));
+  if (version !== secret.version)
+    putSecret(context, trim(withCurrent(state, secret, version)), 'reverted');
+  return { code: 'ok', revision: index };
+}
+
+export function removeSecret(
+  { state, index }: ApplyContext,
+  { id }: CommandOf<'removeSecret'>,
+): Outcome {
+  const secret = state.secrets.byId.get(id);
+  if (secret === undefined) return { code: 'secretNotFound', id };
+  const users = [...(findSecretUsers(state).get(id) ?? [])].sort().slice(0, MAX_NAMED_USERS);
+  if (users.length > 0)
+    return conflict(
+      id,
+      `it is used by ${users.join(', ')}: take it out of the file, apply that with --prune, and wait until that work has ended`,
+    );
+  state.secrets.remove(id);
+  recordEvent(state, secret, null);
+  return { code: 'ok', revision: index };
+}
+
+/** Applies the changes of a file's `registries`. */
+export function storeLogins({ state }: ApplyContext, command: CommandOf<'applyManifest'>): void {
+  const { secrets, recorder } = state;
+  const { application, registries = [] } = command;
+  for (const { registry, login, actor } of registries) {
+    const before = secrets.findPassword(application, registry);
+    if (before !== undefined)
+      secrets.put({
+        ...before,
+        logins: before.logins.filter((each) => each.registry !== registry),
+      });
+    const secret = login && secrets.byId.get(login.secret);
+    if (login && secret) {
+      const logins = [...secret.logins, { registry, username: login.username }];
+      secrets.put({ ...secret, logins: logins.sort((a, b) => (a.registry < b.registry ? -1 : 1)) });
+    }
+    const subject = { kind: 'registry', id: registry };
+    recorder.beginCommand({ type: 'note', action: 'setRegistry', ...subject, actor });
+    recorder.record(subject.kind, subject.id, null, null, `${application}.*`);
+  }
+}

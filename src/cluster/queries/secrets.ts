@@ -1,0 +1,97 @@
+/* Which versions of secrets are pinned, and by what. */
+import { findValue, listChangedPins, listSecretIds, type SecretPins } from '../../model/secret.js';
+import {
+  getVersion,
+  type InstanceTemplate,
+  type Service,
+  type ServiceVersion,
+} from '../../model/service.js';
+import type { ClusterState } from '../state/state.js';
+import { isSame } from './services.js';
+
+/** What a new version with this template pins: `kept`, or else the current versions. */
+export function pinSecrets(
+  { secrets }: ClusterState,
+  { task }: InstanceTemplate,
+  kept: SecretPins = {},
+): Pick<ServiceVersion, 'secrets'> {
+  const pins = listSecretIds(task).map((id) => [
+    id,
+    kept[id] ?? secrets.byId.get(id)?.version ?? 0,
+  ]);
+  return pins.length === 0 ? {} : { secrets: Object.fromEntries(pins) };
+}
+
+/** Whether a version has this template, and the current values of its secrets. */
+export const isUpToDate = (
+  state: ClusterState,
+  version: ServiceVersion,
+  template: InstanceTemplate,
+): boolean =>
+  isSame(version.template, template) &&
+  isSame(version.secrets, pinSecrets(state, template).secrets);
+
+/** The secrets of which a version does not have the current value. */
+export const listOutdatedSecrets = (state: ClusterState, version: ServiceVersion): string[] =>
+  listChangedPins(version.secrets, pinSecrets(state, version.template).secrets);
+
+/** The secrets whose pinned value a restore or a salvage has lost. */
+export const listLostPins = ({ secrets }: ClusterState, version: ServiceVersion): string[] =>
+  Object.entries(version.secrets ?? {}).flatMap(([id, pin]) =>
+    findValue(secrets.byId.get(id), pin) === undefined ? id : [],
+  );
+
+/** The pins of the desired version once it has served, and until then those of the stable one. */
+export function getServingPins(service: Service): SecretPins | undefined {
+  const { version, stableVersion, servedVersions } = service;
+  const number = servedVersions.at(-1) === version ? version : (stableVersion ?? version);
+  return getVersion(service, number).secrets;
+}
+
+/** The versions with secrets that run, or that the cluster may start without being asked. */
+export function listPinningVersions({ services }: ClusterState, service: Service) {
+  const pinning = service.versions.filter(({ secrets }) => secrets !== undefined);
+  if (pinning.length === 0) return pinning;
+  const { id, version, stableVersion, servedVersions, preflights = [] } = service;
+  const used = new Set([
+    version,
+    getVersion(service).hold?.previous,
+    ...(stableVersion === null ? servedVersions : [stableVersion]),
+    ...[...services.instancesOf(id).values(), ...preflights].map((each) => each.version),
+  ]);
+  return pinning.filter(({ number }) => used.has(number));
+}
+
+/** Sorted by id. PERF: O(services). */
+export const listServicesOf = ({ services }: ClusterState, application: string): Service[] =>
+  [...services.byId.values()]
+    .filter((service) => service.application === application)
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+
+/** What uses each secret, such as `service shop.api`. PERF: O(services + schedules + classes). */
+export function findSecretUsers(state: ClusterState): Map<string, Set<string>> {
+  const users = new Map<string, Set<string>>();
+  const add = (ids: readonly string[], user: string): void => {
+    for (const id of ids) users.set(id, (users.get(id) ?? new Set()).add(user));
+  };
+  for (const service of state.services.byId.values())
+    for (const { template } of listPinningVersions(state, service))
+      add(listSecretIds(template.task), `service ${service.id}`);
+  for (const { id, task } of state.schedules.values())
+    add(listSecretIds(task.options), `schedule ${id}`);
+  for (const { options, tasks } of state.queues.classes.values())
+    if (tasks > 0 && options.kind !== 'instance') add(listSecretIds(options), 'unfinished tasks');
+  for (const { id, logins } of state.secrets.byId.values())
+    for (const { registry } of logins) add([id], `registry ${registry}`);
+  return users;
+}
+
+/** The secrets that must be set again after a restore or a salvage, sorted. */
+export function listMissingSecrets(state: ClusterState): string[] {
+  const { secrets, services } = state;
+  const known = [...secrets.byId.keys(), ...findSecretUsers(state).keys()];
+  const lost = [...services.byId.values()]
+    .flatMap((service) => listPinningVersions(state, service))
+    .flatMap((version) => listLostPins(state, version));
+  return [...new Set([...known.filter((id) => !secrets.available.has(id)), ...lost])].sort();
+}

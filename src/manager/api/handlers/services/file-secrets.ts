@@ -1,0 +1,187 @@
+/*
+ * The secrets that a file declares. Its services and schedules are checked as they are written, so
+ * that errors have their paths. They are then parsed as if all secrets were files of workers, and
+ * last the declared names become ids (model/secret.ts). A file that declares nothing stays as it is.
+ */
+import { toTemplate } from '../../../../cluster/commands/links.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { FullSpec, TaskTemplate } from '../../../../model/model.js';
+import { sortedKeys } from '../../../../model/options/types.js';
+import { COMMAND_FIELDS } from '../../../../model/parameters.js';
+import {
+  describeUnset,
+  isSecretId,
+  listSecretIds,
+  SECRET_REFERENCE,
+  toSecretId,
+} from '../../../../model/secret.js';
+import type { InstanceTemplate } from '../../../../model/service.js';
+import { fromTemplate } from '../../../../model/workflow.js';
+import { type FieldPath, fieldError, nestError } from '../../../../protocol/errors.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
+import type { Manifest } from '../../../../protocol/schemas/services.js';
+import { requireSecrets } from '../errors.js';
+
+/** The data of handlers, which is opaque. */
+const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];
+
+/** Converts each text within a value. */
+function mapTexts<Value>(
+  value: Value,
+  convert: (text: string, path: FieldPath) => string,
+  path: FieldPath = [],
+): Value {
+  if (typeof value === 'string') return convert(value, path) as Value;
+  if (typeof value !== 'object' || value === null || DATA_FIELDS.includes(path.at(-1)))
+    return value;
+  if (Array.isArray(value))
+    return value.map((each, index) => mapTexts(each, convert, [...path, index])) as Value;
+  return Object.fromEntries(
+    Object.entries(value).map(([key, each]) => [key, mapTexts(each, convert, [...path, key])]),
+  ) as Value;
+}
+
+/** Whether the worker fills secrets into the text at this path. */
+const isFilled = (path: FieldPath): boolean =>
+  path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content');
+const isCommand = (path: FieldPath): boolean => COMMAND_FIELDS.some((each) => each === path.at(-2));
+
+/** Each reference to a secret within a value. */
+function listReferences(value: object): { readonly name: string; readonly path: FieldPath }[] {
+  const found: { name: string; path: FieldPath }[] = [];
+  mapTexts(value, (text, path) => {
+    for (const [reference, name = ''] of text.matchAll(SECRET_REFERENCE))
+      if (!reference.startsWith('$$')) found.push({ name, path });
+    return text;
+  });
+  return found;
+}
+
+/** Resolves the escapes that no worker will: those in commands, and all of a task without secrets. */
+const withoutEscapes = <Value>(value: Value, secrets: readonly string[]): Value =>
+  mapTexts(value, (text, path) =>
+    isCommand(path) || (isFilled(path) && !secrets.some(isSecretId))
+      ? text.replace(SECRET_REFERENCE, (escaped) => escaped.slice(1))
+      : text,
+  );
+
+export class FileSecrets {
+  readonly #application: string;
+  readonly #names: readonly string[];
+  readonly #passwords: readonly string[];
+
+  /** Throws QuorateError unless each declared name has a value. */
+  constructor(state: ClusterState, { name = '', secrets = [], registries = {} }: Manifest) {
+    this.#application = name;
+    this.#names = secrets;
+    this.#passwords = Object.values(registries).map(({ password }) => password.secret);
+    for (const [registry, { password }] of Object.entries(registries))
+      this.#requireDeclared(password.secret, ['registries', registry, 'password']);
+    if (secrets.length === 0) return;
+    if (name === '')
+      throw fieldError(['secrets'], 'secrets belong to an application: give the file a name');
+    try {
+      requireSecrets(state);
+    } catch (error) {
+      throw nestError(['secrets'], error);
+    }
+    const [unset, ...others] = secrets.filter(
+      (each) => !state.secrets.available.has(toSecretId(name, each)),
+    );
+    if (unset === undefined) return;
+    const more = others.length > 0 ? `. The same holds for ${others.join(', ')}` : '';
+    const reason = describeUnset(toSecretId(name, unset)) + more;
+    throw fieldError(['secrets', secrets.indexOf(unset)], reason, 'body', 'secretUnset');
+  }
+
+  get ids(): string[] {
+    return this.#names.map((name) => toSecretId(this.#application, name));
+  }
+
+  /** Throws for a wrong reference in the definition of a service or schedule. */
+  check(definition: object): void {
+    if (this.#names.length === 0) return;
+    for (const { name, path } of listReferences(definition)) {
+      if (isCommand(path))
+        throw fieldError(
+          path,
+          `every user of a node can see a command, so it cannot have a secret: put \${secrets.${name}} into a variable of env, and let the program or a shell read that`,
+        );
+      if (!isFilled(path)) throw fieldError(path, 'only env and files can have a secret');
+      this.#requireDeclared(name, path);
+    }
+  }
+
+  #requireDeclared(name: string, path: FieldPath): void {
+    if (this.#names.includes(name)) return;
+    const advice = didYouMean(name, this.#names) || ': add it to secrets, at the top of the file';
+    throw fieldError(path, `secret ${name} is not declared${advice}`);
+  }
+
+  /** The id of a declared name. Any other name stays a file of the workers. */
+  readonly #toEntry = (name: string): string => {
+    if (this.#passwords.includes(name))
+      throw fieldError(
+        [],
+        `secret ${name} is the login of a registry, which no task gets: set another secret for this use`,
+      );
+    return this.#names.includes(name) ? toSecretId(this.#application, name) : name;
+  };
+
+  /** The option `secrets` of a task, with the secrets to which `texts` refer. */
+  #listEntries({ secrets = [] }: TaskTemplate, texts: object): string[] {
+    const names = new Set([...secrets, ...listReferences(texts).map(({ name }) => name)]);
+    return Array.from(names, this.#toEntry).sort();
+  }
+
+  bindService(parsed: InstanceTemplate): InstanceTemplate {
+    if (this.#names.length === 0) return parsed;
+    const secrets = this.#listEntries(parsed.task, parsed);
+    const template = withoutEscapes(parsed, secrets);
+    if (!secrets.some(isSecretId)) return template;
+    const { task, beforeRollout, files, secretEnv } = template;
+    const variables =
+      secretEnv ?? Object.fromEntries((task.secrets ?? []).map((each) => [each, each]));
+    return {
+      ...template,
+      task: { ...task, secrets },
+      secretEnv: mapTexts(variables, this.#toEntry),
+      ...(beforeRollout && { beforeRollout: { ...beforeRollout, secrets } }),
+      ...(files && {
+        files: files.map((file) =>
+          file.secret === undefined ? file : { ...file, secret: this.#toEntry(file.secret) },
+        ),
+      }),
+    };
+  }
+
+  /** For the task, array or workflow of a schedule. */
+  bindSchedule(spec: FullSpec): FullSpec {
+    return this.#names.length === 0 ? spec : fromTemplate(this.#bindTask(toTemplate(spec)));
+  }
+
+  #bindTask(task: TaskTemplate): TaskTemplate {
+    const { links } = task;
+    if (links?.workflow === undefined) return this.#bindJob(task);
+    const template = links.workflow.template && this.#bindTask(links.workflow.template);
+    const members = links.workflow.members?.map((each) => this.#bindTask(each));
+    const workflow = {
+      ...links.workflow,
+      ...(template && { template }),
+      ...(members && { members }),
+    };
+    const secrets = [...new Set((members ?? [template ?? {}]).flatMap(listSecretIds))].sort();
+    return { ...task, links: { ...links, workflow }, ...(secrets.length > 0 && { secrets }) };
+  }
+
+  /** An id does not become a variable by itself, so a name in `secrets` is stored as a reference. */
+  #bindJob(task: TaskTemplate): TaskTemplate {
+    const secrets = this.#listEntries(task, task.run);
+    const run = withoutEscapes(task.run, secrets);
+    if (!secrets.some(isSecretId)) return { ...task, run };
+    if (run.type !== 'exec' && run.type !== 'container') return { ...task, secrets };
+    const declared = (task.secrets ?? []).filter((name) => this.#names.includes(name));
+    const variables = Object.fromEntries(declared.map((name) => [name, `\${secrets.${name}}`]));
+    return { ...task, secrets, run: { ...run, env: sortedKeys({ ...run.env, ...variables }) } };
+  }
+}

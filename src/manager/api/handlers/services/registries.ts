@@ -1,0 +1,59 @@
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { RegistryChange } from '../../../../model/command.js';
+import { allows } from '../../../../model/permissions.js';
+import { toSecretId, toSecretName, MAX_REGISTRIES } from '../../../../model/secret.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import { getRegistry } from '../../../../protocol/image-name.js';
+import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
+import { type Caller, permissionDenied } from '../../access/roles.js';
+import { diff } from './diff.js';
+import { getActor } from '../outcomes.js';
+
+type Login = NonNullable<Manifest['registries']>[string];
+
+/** Compares a file's `registries` with the stored logins. One that has left the file stays unless it `prunes`. */
+export function planRegistries(
+  { secrets }: ClusterState,
+  { name = '', registries = {} }: Manifest,
+  prunes: boolean,
+  caller: Caller | null,
+) {
+  const given = new Map(Object.entries(registries));
+  for (const registry of given.keys())
+    if (getRegistry(`${registry}/image`) !== registry)
+      throw fieldError(
+        ['registries', registry],
+        'expected the host with which its images begin, such as ghcr.io, or docker.io for Docker Hub',
+      );
+  const stored = new Map<string, Login>();
+  for (const { id, logins } of secrets.listOf(name))
+    for (const { registry, username } of logins)
+      stored.set(registry, { username, password: { secret: toSecretName(id) } });
+  const changes: ApplyResult['changes'] = [];
+  const actor = getActor(caller);
+  const updates: RegistryChange[] = [];
+  for (const [registry, { username, password }] of given) {
+    const fields = diff(stored.get(registry), { username, password });
+    const action = !stored.delete(registry) ? 'create' : fields.length > 0 ? 'update' : 'none';
+    changes.push({ kind: 'registry', id: registry, action, fields });
+    const login = { username, secret: toSecretId(name, password.secret) };
+    if (action !== 'none') updates.push({ registry, login, actor });
+  }
+  for (const registry of stored.keys()) {
+    changes.push({
+      kind: 'registry',
+      id: registry,
+      action: prunes ? 'remove' : 'keep',
+      fields: [],
+    });
+    if (prunes) updates.push({ registry, login: null, actor });
+  }
+  if (updates.length > 0 && caller !== null && !allows(caller.role, 'execute'))
+    throw permissionDenied(caller, 'execute');
+  if (!prunes && changes.length > MAX_REGISTRIES)
+    throw fieldError(
+      ['registries'],
+      `an application may have ${MAX_REGISTRIES} logins: remove those that have left the file with --prune`,
+    );
+  return { changes, updates };
+}

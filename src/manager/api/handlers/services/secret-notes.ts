@@ -1,0 +1,68 @@
+/* What the diffs and views of a service say about its secrets: names and version numbers. */
+import { listOutdatedSecrets } from '../../../../cluster/queries/secrets.js';
+import { isSame } from '../../../../cluster/queries/services.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import {
+  isSecretId,
+  listChangedPins,
+  type SecretPins,
+  toSecretArguments,
+  toSecretName,
+} from '../../../../model/secret.js';
+import { getVersion, type Service } from '../../../../model/service.js';
+
+const formatNames = (ids: readonly string[]): string => ids.map(toSecretName).join(', ');
+
+export const diffPins = (before: SecretPins = {}, after: SecretPins = {}) =>
+  Object.keys({ ...after, ...before })
+    .filter((id) => before[id] !== after[id])
+    .map((id) => ({
+      field: `secrets.${toSecretName(id)}.version`,
+      before: before[id] ?? null,
+      after: after[id] ?? null,
+    }));
+
+export function listSecretWarnings(state: ClusterState, service: Service) {
+  const ids = service.isRemoving ? [] : listOutdatedSecrets(state, getVersion(service));
+  const text = `it does not have the current value of ${formatNames(ids)}: apply its file, or run quorate services restart ${service.id}`;
+  return ids.length === 0 ? [] : [{ code: 'secretOutdated' as const, text }];
+}
+
+/** The names of the secrets to which the rollout in progress gives another value. */
+export function listRotatedSecrets(service: Service): string[] {
+  const { stableVersion, rollout } = service;
+  if (stableVersion === null || rollout.state !== 'progressing') return [];
+  const before = getVersion(service, stableVersion).secrets;
+  return listChangedPins(before, getVersion(service).secrets).map(toSecretName);
+}
+
+/** The sentences that follow the reason of a failed rollout, if secrets may have caused it. */
+export function describeSecretFailure(state: ClusterState, service: Service): string[] {
+  const { id, versions, rollout, stableVersion, version } = service;
+  const failed = versions.find(({ number }) => number === rollout.failure?.version);
+  const isRolledBack = rollout.state !== 'failed';
+  const old = getVersion(service, isRolledBack ? version : (stableVersion ?? version));
+  if (failed === undefined || failed === old) return [];
+  const sentences: string[] = [];
+  // The advice is obsolete once the secret has changed again.
+  const outdated = listOutdatedSecrets(state, failed);
+  const changed = listChangedPins(old.secrets, failed.secrets).filter(
+    (each) => !outdated.includes(each),
+  );
+  if (changed.length > 0) {
+    const reverts = changed.map(
+      (each) => `quorate secrets revert ${toSecretArguments(each)} --to ${old.secrets?.[each]}`,
+    );
+    const cause = `This version had a new value of ${formatNames(changed)}`;
+    const ifWrong = `If the new value is wrong, run: ${reverts.join('; ')}`;
+    const ifRevoked = `If the old value is revoked, run: quorate services restart ${id}`;
+    if (isRolledBack) sentences.push(`${cause}, and the old one is restored`, ifRevoked, ifWrong);
+    else sentences.push(cause, `${ifWrong}, and apply the file again`);
+  }
+  const files = failed.template.task.secrets?.filter((each) => !isSecretId(each)) ?? [];
+  if (files.length > 0 && isSame(failed.template, old.template))
+    sentences.push(
+      `A secret in a worker's file is not rolled back: if you have changed ${files.join(' or ')}, correct it on each node, or no later instance may start`,
+    );
+  return sentences;
+}

@@ -1,0 +1,33 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import { findValue, listSecretIds, type SecretPins } from '../../model/secret.js';
+import { getRegistry } from '../../protocol/image-name.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+
+/** Adds the values that an attempt needs, and the login for its image. Without a pin, the current one. */
+export function withSecrets(
+  assignment: Assignment,
+  { options, status }: Task,
+  { secrets, nodes }: ClusterState,
+  pins: SecretPins = {},
+): Assignment {
+  if (options.application === '') return assignment;
+  // An older worker would copy fields that it does not know into the labels of a container.
+  const features = nodes.get(status.nodeId as NodeId)?.capabilities?.features;
+  if (!features?.includes('applicationSecrets')) return assignment;
+  const values = listSecretIds(options).flatMap((id) => {
+    const value = findValue(secrets.byId.get(id), pins[id]);
+    return value === undefined ? [] : [[id, value]];
+  });
+  const { run } = assignment;
+  const registry = run.type === 'container' ? getRegistry(run.image) : '';
+  const secret = secrets.findPassword(options.application, registry);
+  const user = secret?.logins.find((each) => each.registry === registry);
+  const password = findValue(secret);
+  return {
+    ...assignment,
+    ...(values.length > 0 && { secretValues: Object.fromEntries(values) }),
+    ...(user && password !== undefined && { registryLogin: { ...user, password } }),
+  };
+}

@@ -1,0 +1,83 @@
+/*
+ * The secrets of applications (docs/decisions/secrets.md).
+ *
+ * Suppose that the file of `shop` declares DB_PASSWORD. `apply` then stores each use of that name as
+ * the id `shop:DB_PASSWORD`, in the option `secrets`, beside the names of workers' files. No request
+ * can have a colon there, so no other task can get the value.
+ *
+ *   set      adds a version, and makes it the current one. Nothing restarts
+ *   apply    pins the current versions in a new version of the service, and so does a restart
+ *   assign   the leader adds the pinned values to the assignment; for a job, the current ones
+ *
+ * A value is only in its record, in the command that has set it, and in assignments.
+ */
+import type { ClusterTime } from './time.js';
+
+/** A name cannot end in `.url`, which a reference takes for the encoding. */
+export const APPLICATION_SECRET_PATTERN = '^(?!.*\\.url$)[A-Za-z0-9_][A-Za-z0-9._-]{0,89}$';
+/** Linux limits an environment variable to 128 KiB. */
+export const MAX_SECRET_BYTES = 65_536;
+/** The most names in one request or file. */
+export const MAX_SECRET_NAMES = 256;
+/** The most logins of one application. */
+export const MAX_REGISTRIES = 16;
+
+/** Says that a secret is the password of this user at a registry, such as `ghcr.io`. */
+export interface RegistryUser {
+  readonly registry: string;
+  readonly username: string;
+}
+
+export interface Secret {
+  /** `APPLICATION:NAME` */
+  readonly id: string;
+  /** The version that new work gets. */
+  readonly version: number;
+  /** The version that was current before it, or null. */
+  readonly previousVersion: number | null;
+  /** The highest number so far. */
+  readonly lastVersion: number;
+  /** Those of both versions and of the pinned ones, oldest first. A restore may leave none. */
+  readonly values: readonly { readonly version: number; readonly value: string }[];
+  /** Sorted by registry. */
+  readonly logins: readonly RegistryUser[];
+  /** When `version` last changed. */
+  readonly updatedAt: ClusterTime;
+}
+
+/** The version of each secret, by id. */
+export type SecretPins = { readonly [id: string]: number };
+
+export const toSecretId = (application: string, name: string): string => `${application}:${name}`;
+/** Tells an entry of the option `secrets` from the name of a worker's file. */
+export const isSecretId = (entry: string): boolean => entry.includes(':');
+/** The name of a worker's file stays as it is. */
+export const toSecretName = (entry: string): string => entry.slice(entry.indexOf(':') + 1);
+export const toSecretOwner = (id: string): string => id.split(':', 1)[0] as string;
+/** `shop DB_PASSWORD`, as the command line takes it. */
+export const toSecretArguments = (id: string): string => id.replace(':', ' ');
+
+/** The secrets of its application that a task uses. A workflow lists those of its members. */
+export const listSecretIds = (options: { readonly secrets?: readonly string[] | undefined }) =>
+  options.secrets?.filter(isSecretId) ?? [];
+
+/** The value of a version, by default the current one, if it is stored. */
+export const findValue = (secret: Secret | undefined, version = secret?.version) =>
+  secret?.values.find((each) => each.version === version)?.value;
+
+/** The secrets that both pin, but to different versions. */
+export const listChangedPins = (before: SecretPins = {}, after: SecretPins = {}): string[] =>
+  Object.keys(after).filter((id) => id in before && before[id] !== after[id]);
+
+export const describeUnset = (id: string): string =>
+  `secret ${toSecretName(id)} has no value: quorate secrets set ${toSecretArguments(id)}`;
+
+/** `${secrets.NAME}` or `${secrets.NAME.url}`, or its escape, which begins with `$$`. */
+export const SECRET_REFERENCE = /\$?\$\{secrets\.([\w.-]*?)(\.url)?\}/g;
+
+/** Percent-encodes all but the unreserved characters (RFC 3986, 2.3), for any part of a URL. */
+export const encodeForUrl = (value: string): string =>
+  encodeURIComponent(value).replace(
+    /[!'()*]/g,
+    (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`,
+  );

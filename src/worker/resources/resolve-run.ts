@@ -1,0 +1,90 @@
+/*
+ * Fills the references of a service, and the secrets of an application, into a run and its files.
+ * Each text is read once, so nothing that is filled in is taken for a reference.
+ *
+ * The next process of the worker must mask the output of an adopted container, perhaps without a
+ * manager. The values are then only within that container's variables and files. So it also gets
+ * their positions, in a variable: a label would tell monitoring tools their lengths.
+ */
+import { unescape as percentDecode } from 'node:querystring';
+import { type FillableRun, fillReferences, mapRunTexts } from '../../model/parameters.js';
+import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { AttemptResources, ResolvedFile } from './attempt-resources.js';
+
+export const POSITIONS_VARIABLE = 'QUORATE_SECRET_POSITIONS';
+/** A short text with many references to a long value must not fill the worker's memory. */
+const MAX_FILLED_CHARS = 8 << 20;
+
+type Source = { readonly variable: string } | { readonly file: string };
+type Position = Source & { readonly start: number; readonly end: number; readonly isUrl: boolean };
+
+/** `fill` is for further commands. `positions` is the text of POSITIONS_VARIABLE, or null. */
+export function resolveRun<Run extends FillableRun>(
+  run: Run,
+  { config, secretValues, application = '' }: Assignment,
+  resources: AttemptResources,
+  filesDir: string,
+) {
+  const values = new Map([['files.dir', filesDir], ...Object.entries(config?.references ?? {})]);
+  for (const { name, port } of resources.instance?.ports ?? [])
+    values.set(`ports.${name}`, String(port));
+  const fill = (text: string): string =>
+    config === undefined ? text : fillReferences(text, (name) => values.get(name));
+  const positions: Record<string, Position> = {};
+  let filledChars = 0;
+
+  function fillWithSecrets(text: string, source: Source): string {
+    if (secretValues === undefined) return fill(text);
+    let result = '';
+    let done = 0;
+    for (const { 0: reference, 1: name = '', 2: url, index } of text.matchAll(SECRET_REFERENCE)) {
+      result += fill(text.slice(done, index));
+      done = index + reference.length;
+      const id = toSecretId(application, name);
+      const value = secretValues[id];
+      const start = result.length;
+      if (reference.startsWith('$$')) result += reference.slice(1);
+      else if (value === undefined) result += reference;
+      else {
+        result += url ? encodeForUrl(value) : value;
+        positions[id] ??= { ...source, start, end: result.length, isUrl: Boolean(url) };
+      }
+      filledChars += result.length - start;
+      if (filledChars > MAX_FILLED_CHARS)
+        throw new Error(`its references to secrets add over ${MAX_FILLED_CHARS} characters`);
+    }
+    return result + fill(text.slice(done));
+  }
+
+  // Variables come first, because a container cannot change them, as it can its files.
+  const env = Object.entries(run.env ?? {}).map(([variable, text]) => [
+    variable,
+    fillWithSecrets(text, { variable }),
+  ]);
+  const files: ResolvedFile[] = (config?.files ?? []).map(({ target, content = '' }) => ({
+    target,
+    content: resources.files?.get(target) ?? fillWithSecrets(content, { file: target }),
+  }));
+  return {
+    run: { ...mapRunTexts(run, fill), env: Object.fromEntries(env) } as Run,
+    files,
+    fill,
+    positions: secretValues === undefined ? null : JSON.stringify(positions),
+  };
+}
+
+/** Reads the values that `resolveRun` has filled in, by id, from a container's variables and files. */
+export function recoverSecrets(
+  env: Readonly<Record<string, string>>,
+  files: ReadonlyMap<string, string>,
+): Record<string, string> {
+  const positions: Record<string, Position> = JSON.parse(env[POSITIONS_VARIABLE] ?? '{}');
+  const read = ({ start, end, isUrl, ...source }: Position): string => {
+    const text = 'variable' in source ? env[source.variable] : files.get(source.file);
+    const found = (text ?? '').slice(start, end);
+    // Both steps accept any text, because the container may have changed the file.
+    return Buffer.from(isUrl ? percentDecode(found) : found).toString();
+  };
+  return Object.fromEntries(Object.entries(positions).map(([id, each]) => [id, read(each)]));
+}

@@ -1,0 +1,44 @@
+// biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
+import t from '../../exact-tap.js';
+import type { RunConfig } from '../../../src/model/service.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
+import {
+  POSITIONS_VARIABLE,
+  recoverSecrets,
+  resolveRun,
+} from '../../../src/worker/resources/resolve-run.js';
+
+const secretValues = { 'shop:A': "${secrets.b.c}${files.dir}$&'😀", 'shop:b.c': 'b'.repeat(1000) };
+function resolve(env: Record<string, string>, config: RunConfig = {}) {
+  const assignment: Partial<Assignment> = { application: 'shop', secretValues, config };
+  return resolveRun(
+    { env, argv: ['${secrets.A}'] },
+    assignment as Assignment,
+    NO_ATTEMPT_RESOURCES,
+    '/f',
+  );
+}
+
+t.test('nothing that is filled in is read again, and no command gets a value', async (t) => {
+  const references = { 'services.db.sql': '${secrets.A}' };
+  t.same(resolve({ X: '${files.dir} ${secrets.A} ${services.db.sql}' }, { references }).run, {
+    env: { X: `/f ${secretValues['shop:A']} \${secrets.A}` },
+    argv: ['${secrets.A}'],
+  });
+});
+
+t.test('the values can be read back from variables and files', async (t) => {
+  const config = { files: [{ target: '/c', content: 'ü${secrets.A}${secrets.b.c}!' }] };
+  const { run, files, positions } = resolve({ X: '${files.dir}/${secrets.A.url}' }, config);
+  t.match(run.env['X'], /^\/f\/[\w.%]+$/);
+  const contents = new Map(files.map(({ target, content }) => [target, content]));
+  t.same(
+    recoverSecrets({ ...run.env, [POSITIONS_VARIABLE]: positions as string }, contents),
+    secretValues,
+  );
+});
+
+t.test('references cannot multiply a value without limit', async (t) => {
+  t.throws(() => resolve({ X: '${secrets.b.c}'.repeat(9000) }), { message: /add over/ });
+});

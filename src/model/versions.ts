@@ -76,6 +76,8 @@ export const RULES = {
   purgeFreesUniqueKey: { since: 2 },
   /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
   quotas: { since: 2 },
+  /** A worker whose session is newer than that of its lost node may reconnect. */
+  rejoinAfterRestore: { since: 3 },
   /** A quarantine separates jobs from each other, and not from instances of services. */
   servicesIgnoreQuarantine: { since: 2 },
   /** A success counts as a node's recovery, if its attempt began after the node's failures did. */

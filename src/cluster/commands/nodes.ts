@@ -20,6 +20,7 @@ import { nodeBytes } from '../state/sizes.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { sortedKeys } from '../../model/options/types.js';
 import { applyDeclaredVolumes } from './declared-volumes.js';
+import { hasRule } from '../../model/versions.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -36,7 +37,8 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   if (
     command.session !== undefined &&
     existing !== undefined &&
-    existing.incarnation !== command.incarnation
+    existing.incarnation !== command.incarnation &&
+    !isFromLostTimeline(state, existing, command.session)
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
@@ -273,3 +275,7 @@ export function markChanged({ state, index, events }: ApplyContext, node: NodeEn
   state.health.candidates.clear();
   events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });
 }
+
+/** A restored state knows only the predecessor of a worker that was restarted after the backup. */
+const isFromLostTimeline = (state: ClusterState, node: Node, workerSession: number): boolean =>
+  hasRule(state, 'rejoinAfterRestore') && node.state === 'lost' && workerSession > node.session;

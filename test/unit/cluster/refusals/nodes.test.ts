@@ -5,6 +5,7 @@ import { nodeId, session } from '../../../../src/model/ids.js';
 import { item, register, submit } from '../helpers.js';
 import { N, putToken, stale, Story, verdict } from './story.js';
 import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
+import { FIRST_VERSION } from '../../../../src/model/versions.js';
 
 const SUPERSEDED = { code: 'sessionSuperseded', nodeId: 'n' } as const;
 
@@ -76,4 +77,15 @@ t.test('a report counts only for the current attempt of its node', async (t) => 
   }
   c.refuses(success(1), verdict('superseded'));
   c.refuses(success(99), verdict('unknown'));
+});
+
+t.test('only a newer session than that of a lost node may be from before a restore', async () => {
+  const [c, old] = [new Story(), new Story()];
+  const reconnect = (ahead: number) =>
+    ({ ...register('n', { incarnation: 'other' }), session: c.node(N).session + ahead }) as Command;
+  c.refuses(reconnect(1), SUPERSEDED);
+  c.accepts(c.lossOf()).refuses(reconnect(0), SUPERSEDED);
+  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = FIRST_VERSION;
+  old.accepts(old.lossOf()).refuses(reconnect(1), SUPERSEDED);
+  c.accepts(reconnect(1));
 });

@@ -139,7 +139,7 @@ t.test(
     await c.pauseAsRestored();
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
     const { taskId } = await c.call('triggerSchedule', named('shop.job'));
-    await set('two');
+    for (const value of ['skipped', 'two']) await set(value);
     await c.call('resume', { body: {} });
     await c.elapse(1000);
     t.same(values().sort(), ['one', 'two']);

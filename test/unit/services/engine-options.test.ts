@@ -24,7 +24,8 @@ const GRANTS = [
 
 /** w1 has a worker of 0.5.0. */
 async function open() {
-  const c = await ServiceCluster.open(['a']);
+  const c = await ServiceCluster.open([]);
+  await c.join('w1', 'a', 10, { capabilities: { programs: true, containers: true, handlers: [] } });
   const runs = { programs: true, containers: true, handlers: [], features: Object.keys(FEATURES) };
   const join = async (id: string, grants: string[] = []) => {
     await c.join(id, 'a', 10, { capabilities: { ...runs, allows: { grants } } });

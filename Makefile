@@ -5,7 +5,7 @@ NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 PERL_SOURCES := $(shell find src -name '*.pl')
-SOURCES := $(PERL_SOURCES) $(shell find src -name '*.py') src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
+SOURCES := $(PERL_SOURCES) $(shell find python/quorate* -name '*.py') src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) package.json
 
 SEEDS ?= 1..300
@@ -149,7 +149,7 @@ $(BENCH_PEERS): bench/peers/package.json bench/peers/package-lock.json
 	@touch $@
 
 bench: NAME = submit lifecycle latency failover
-bench: BASE = $(if $(filter aged breaker compare embedded heap idle overload payloads scenarios steady steps waiting,$(NAME)),baseline)
+bench: BASE = $(if $(filter aged breaker compare coroutines embedded heap idle overload payloads scenarios steady steps waiting,$(NAME)),baseline)
 bench: build $(BENCH_PEERS) ## run benchmarks (NAME=payloads selects one from bench/README.md, ARGS='--rounds 3' are its flags, BASE=revision is the build to compare with)
 	$(if $(filter-out $(BENCHES),$(NAME)),@echo 'error: there is no bench "$(NAME)". NAME is one of: $(BENCHES)' >&2; exit 2)
 	$(if $(BASE),$(BUILD_BASE))

@@ -16,3 +16,10 @@ const found = findPython();
 export const PYTHON = found ?? 'python3';
 /** The options of a test that runs `PYTHON`. */
 export const NEEDS_PYTHON = { skip: found === null && 'python3 (3.9 or newer) is not installed' };
+
+/** The options of a test that needs these modules in `PYTHON`. CI takes them from conda-forge. */
+export const needsPackages = (...modules: string[]) => ({
+  skip:
+    findPython(...modules) !== PYTHON &&
+    `TEST_PYTHON names no interpreter with ${modules.join(', ')}`,
+});

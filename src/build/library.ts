@@ -4,13 +4,14 @@
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { isBuiltin } from 'node:module';
-import { basename, relative } from 'node:path';
+import { basename, dirname, relative } from 'node:path';
 import { type BuildOptions, build, type OutputChunk, type Plugin } from 'rolldown';
 import { packageRoot } from '../shared/package.js';
-import { THREADS } from '../worker/shared/assets.js';
+import { readPythonFiles, THREADS } from '../worker/shared/assets.js';
 import { copyDeclarations } from './declarations.js';
 import { addDocstrings } from './docstrings.js';
 import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.js';
+import { createWheel } from './wheel.js';
 
 process.chdir(packageRoot());
 const read = (path: string): string => readFileSync(path, 'utf8');
@@ -29,7 +30,7 @@ const ENTRIES: Record<string, string> = {
 };
 const PROGRAMS = { command: 'src/cli/main.js', 'manager-thread': 'src/agent/manager-thread.js' };
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
-  /\.p[ly]$/.test(path),
+  path.endsWith('.pl'),
 );
 /** Each thread of a worker is a JSON string, which an application's bundler takes along. */
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
@@ -56,7 +57,8 @@ const REPLACED: Record<string, string> = {
     export const startThread = (path, options) => new Worker(assets[path](), { ...options, eval: true });
     // They are part of the code, because an upgrade replaces the files under a running worker.
     const scripts = {${SCRIPTS.map((path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`)}};
-    export const readScript = (path) => scripts[path];`,
+    export const readScript = (path) => scripts[path];
+    export const readPythonFiles = () => (${JSON.stringify(readPythonFiles())});`,
 };
 
 const forBundlers: Plugin = {
@@ -110,7 +112,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   return chunks;
 }
 
-for (const folder of ['dist/lib', 'dist/bin']) {
+for (const folder of ['dist/lib', 'dist/bin', 'dist/python']) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder);
 }
@@ -156,9 +158,14 @@ for (const path of SCRIPTS) {
   copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);
 }
 
-// For editors, type checkers and the tests of users. A worker has its own copy in its code.
-mkdirSync('dist/python', { recursive: true });
-copyFileSync('src/worker/executors/handler/processes/quorate.py', 'dist/python/quorate.py');
+// The wheel is for pip and uv, and the folder for PYTHONPATH. A worker has its own copy in its code.
+const python = Object.entries(readPythonFiles()).filter(([path]) => path.startsWith('quorate/'));
+for (const [path, text] of python) {
+  mkdirSync(dirname(`dist/python/${path}`), { recursive: true });
+  writeFileSync(`dist/python/${path}`, text);
+}
+const wheel = createWheel(version, Object.fromEntries(python), read('LICENSE'));
+writeFileSync(`dist/python/${wheel.name}`, wheel.bytes);
 
 const shipped = listShippedPackages(bundledFiles);
 write('LICENSES.txt', formatNotices(shipped));

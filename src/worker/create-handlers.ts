@@ -13,7 +13,7 @@ import { ProcessPool } from './executors/handler/processes/pool.js';
 import { HandlerSets } from './executors/handler/sets.js';
 import { createHandlerThreads } from './executors/handler/threads.js';
 import { type HandlerOptions, parseDurationOption } from './options.js';
-import { readScript } from './shared/assets.js';
+import { readPythonFiles } from './shared/assets.js';
 
 export interface CreatedHandlers {
   readonly handler: Executor;
@@ -30,12 +30,16 @@ const MAIN_THREAD_SLOTS = 10;
 const listSources = ({ handlers = {} }: HandlerOptions): readonly Source[] =>
   Array.isArray(handlers) && handlers.length > 0 ? handlers : [handlers as Source];
 
-export const isPython = (file: URL): boolean => file.pathname.endsWith('.py');
+/** As in `python:shop.tasks`. */
+const isPythonModule = (source: URL): boolean => source.protocol === 'python:';
+const isPython = (source: URL): boolean =>
+  isPythonModule(source) || source.pathname.endsWith('.py');
 
-/** True for a Python file, and for an executable file that is not named like a module of Node.js. */
+/** True for Python, and for an executable file that is not named like a module of Node.js. */
 export function runsInProcesses(source: Source): boolean {
-  if (!(source instanceof URL) || /\.[mc]?[jt]sx?$/.test(source.pathname)) return false;
+  if (!(source instanceof URL)) return false;
   if (isPython(source)) return true;
+  if (/\.[mc]?[jt]sx?$/.test(source.pathname)) return false;
   try {
     const stats = statSync(source);
     return stats.isFile() && (stats.mode & 0o111) !== 0;
@@ -105,11 +109,11 @@ export function createHandlers(
     const pool = runsInThreads(source)
       ? createHandlerThreads({ module: source, threads: size, clock, logger })
       : new ProcessPool({
-          file: fileURLToPath(source),
+          file: isPythonModule(source) ? source.pathname : fileURLToPath(source),
           python: isPython(source)
             ? {
                 interpreter: options.python ?? 'python3',
-                module: readScript('executors/handler/processes/quorate.py'),
+                files: readPythonFiles(),
               }
             : null,
           size,
@@ -154,6 +158,7 @@ function combine(
     }
     return {
       ...sets.info,
+      extraSlots: loaded.reduce((sum, { info }) => sum + (info.extraSlots ?? 0), 0),
       get concurrency() {
         return sets.info.concurrency;
       },

@@ -44,14 +44,15 @@ export interface WorkerOptions {
   /**
    * The functions that tasks can run, by name. Or the file URL of a module whose default export is
    * `defineHandlers({...})`: its functions run in threads. Or that of a Python file or an executable
-   * program, which run in processes (docs/guides/python.md). Or a list of these.
+   * program, which run in processes (docs/guides/python.md), as does a Python module:
+   * `new URL('python:shop.tasks')`. Or a list of these.
    */
   readonly handlers?: Handlers | URL | readonly (Handlers | URL)[];
   /** Threads for a handler module, each running one attempt at a time. Default: one per core. */
   readonly threads?: number;
   /**
-   * Processes for each Python file or program in `handlers`, each running one attempt at a time.
-   * Default: one per core, but no more than `capacity.slots`.
+   * Processes for each Python file or program in `handlers`, each running one attempt at a time
+   * unless it asks for more. Default: one per core, but no more than `capacity.slots`.
    */
   readonly processes?: number;
   /** Replaces a process after this many attempts, for code that leaks. Default: never. */

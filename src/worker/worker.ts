@@ -92,6 +92,7 @@ export class Worker {
   readonly #execSessions: ExecSessions;
   readonly #session: WorkerSession;
   #capacity: Resources;
+  #hasChosenSlots: boolean;
   #paused = false;
   /** Where others reach the instances of this node, or null while that is unknown. */
   #address: string | null;
@@ -218,6 +219,11 @@ export class Worker {
     this.execUser = execUser;
     this.handlers = handlers.then((info) => {
       this.#offered.setLoaded(info, sets);
+      if (info.extraSlots && !this.#hasChosenSlots)
+        this.#capacity = {
+          ...this.#capacity,
+          slots: Math.min(MAX_SLOTS, this.slots + info.extraSlots),
+        };
       if (sets !== undefined)
         this.#offerControls(sets, {
           executor: others.handler as Executor,
@@ -289,6 +295,7 @@ export class Worker {
     this.failed = new Promise((resolve) => {
       this.#fail = resolve;
     });
+    this.#hasChosenSlots = options.capacity?.slots !== undefined;
     this.#capacity = resolveCapacity(
       { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
       getDefaultSlots(options),
@@ -395,6 +402,7 @@ export class Worker {
         'invalidRequest',
         `slots: expected an integer from 1 to ${MAX_SLOTS}, got ${slots}. To take no tasks, call pause()`,
       );
+    this.#hasChosenSlots = true;
     this.#capacity = { ...this.#capacity, slots };
     return this.#updateSpec();
   }

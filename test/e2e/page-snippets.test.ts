@@ -51,9 +51,9 @@ process.exit(0);
 t.test('every block is in a language that a test checks, or is plain text', async (t) => {
   t.strictSame(
     BLOCKS.filter(
-      // python.test.ts runs the Python of its guide.
+      // python.test.ts and django.test.ts run the Python of their guides.
       ({ language, page }) =>
-        !(language === 'python' && page === 'docs/guides/python.md') &&
+        !(language === 'python' && /^docs\/guides\/(python|python-client|django).md$/.test(page)) &&
         !['sh', 'ts', 'js', 'json', 'yaml', 'text', ''].includes(language),
     ),
     [],

@@ -37,6 +37,7 @@ const SERVERS: readonly (readonly [command: RegExp, ready: RegExp])[] = [
   [/^quorate manager /, /of cluster \S+ serves/],
   [/^quorate worker /, /is registered/],
   [/^quorate dashboard\b/, /http:\/\/127\.0\.0\.1/],
+  [/^python -m gunicorn /, /Listening at/],
   [/^curl -N /, /"cursor"|^id: /m],
 ];
 
@@ -77,8 +78,10 @@ export class Terminal {
    * otherwise.
    */
   async run(command: string, cwd = this.home): Promise<string> {
-    const ready = SERVERS.find(([pattern]) => pattern.test(command))?.[1];
-    const child = spawn('bash', ['-o', 'pipefail', '-c', `exec ${command}`], {
+    const variables = /^(\w+=(\$\(.*?\)|\S*) )*/.exec(command)?.[0] ?? '';
+    const program = command.slice(variables.length);
+    const ready = SERVERS.find(([pattern]) => pattern.test(program))?.[1];
+    const child = spawn('bash', ['-o', 'pipefail', '-c', `${variables}exec ${program}`], {
       cwd,
       env: this.#env,
       stdio: ['ignore', 'pipe', 'pipe'],

@@ -23,6 +23,8 @@ import { BLOCKS, Terminal } from './pages.js';
 
 t.setTimeout(0);
 
+const PYTHONPATH = join(packageRoot(), 'dist/python');
+
 /** The import waits while the file `tasks.py.slow` exists. */
 const TASKS = `import os, subprocess, time
 from quorate import handler
@@ -162,7 +164,9 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
   const { client, local } = cluster;
   const managers = local.addresses;
   const token = readFileSync(local.tokenFile('worker'), 'utf8');
-  const options = { managers, env: { QUORATE_TOKEN: token, RENAMED: token, OWN: 'kept' } };
+  const { token: submit } = await client.tokens.create({ name: 'shop', role: 'submit' });
+  const more = { ADMIN: `${local.credentials.token}`, QUORATE_MY_TOKEN: submit, SHOP: submit };
+  const options = { managers, env: { QUORATE_TOKEN: token, RENAMED: token, OWN: 'kept', ...more } };
   const toArgs = (file: string, ...more: string[]) => [
     'worker',
     '--allow',
@@ -174,7 +178,7 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
     ...more,
   ];
 
-  await t.test('processes get no tokens, and end with a killed worker', async (t) => {
+  await t.test('processes get only a submit token, and end with a killed worker', async (t) => {
     const worker = startCli(
       t,
       toArgs(writeTasks(t), '--python', PYTHON, '--device', `card=${process.pid}`),
@@ -186,7 +190,10 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
       async () => (await client.getTask(id)).progress?.data,
       worker.stderr,
     );
-    t.match(data, { variables: [null, null, 'kept'], devices: { card: [`${process.pid}`] } });
+    t.match(data, {
+      variables: [null, null, 'kept', null, null, submit],
+      devices: { card: [`${process.pid}`] },
+    });
     worker.process.kill('SIGKILL');
     await t.resolves(waitFor('their end', () => !(data as { pids: number[] }).pids.some(isAlive)));
   });
@@ -241,12 +248,8 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
     'the example with scikit-learn',
     { skip: python === null && 'sklearn is not installed' },
     async (t) => {
-      const terminal = new Terminal(t, { ...environmentFor(managers), SSL_CERT_FILE: 'ca.pem' });
+      const terminal = new Terminal(t, { ...environmentFor(managers), PYTHONPATH });
       cpSync(join(packageRoot(), 'examples/python-handlers'), terminal.home, { recursive: true });
-      writeFileSync(
-        join(terminal.home, 'ca.pem'),
-        JSON.parse((await cluster.cli('ca', '--json')).stdout).certificate,
-      );
       startCli(t, toArgs(join(terminal.home, 'tasks.py'), '--python', `${python}`), options);
       t.equal(await terminal.run(`${python} submit.py 5.1 3.5 1.4 0.2`), 'setosa\n');
       await t.rejects(terminal.run(`${python} submit.py 1`), {
@@ -259,8 +262,10 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
 t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, async (t) => {
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  const read = (wanted: string): string =>
-    BLOCKS.filter(({ page, language }) => page === 'docs/guides/python.md' && language === wanted)
+  // django.test.ts runs the middleware, with its libraries.
+  const read = (wanted: string, guide = 'python'): string =>
+    BLOCKS.filter(({ page, language }) => page === `docs/guides/${guide}.md` && language === wanted)
+      .filter(({ heading }) => heading !== 'Middleware')
       .map(({ text }) => text)
       .join('');
   terminal.addProgram('python3', `exec '${PYTHON}' "$@"`);
@@ -269,6 +274,12 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
   let output = '';
   for (const command of read('sh').trim().split('\n')) output = await terminal.run(command);
   t.same(JSON.parse(output), [1, 2]);
+  t.equal(await terminal.run('quorate run --handler poll --input 0'), '1\n');
+  writeFileSync(join(terminal.home, 'calls.py'), read('python', 'python-client'));
+  t.equal(
+    await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 calls.py`),
+    '[1, 2]\npending\ncancelled\n[[1], [2]]\nsucceeded\n',
+  );
   await terminal.stop();
 
   writeFileSync(join(terminal.home, 'jobs.mjs'), 'export default { plain: () => 7 }');

@@ -132,7 +132,7 @@ async function usePython(bin: string, project: string): Promise<void> {
   );
   const path = 'PYTHONPATH=node_modules/quorate/dist/python';
   const test = 'import tasks; print(tasks.double(2, None))';
-  await expect('quorate.py', start(bin, project, 'env', path, PYTHON, '-c', test), /^4\n$/);
+  await expect('the Python package', start(bin, project, 'env', path, PYTHON, '-c', test), /^4\n$/);
   writeFileSync(
     join(project, 'app.mjs'),
     `import { startAgent } from 'quorate/agent';

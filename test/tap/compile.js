@@ -36,9 +36,10 @@ function transpile() {
   const startedAt = new Date();
   const sinceMs = Math.max(stat(BUILT).mtimeMs, stat(TRANSPILED)?.mtimeMs ?? 0);
   // Unlike the time of modification, ctime also changes when an older file is moved into place.
-  const changed = include
+  const changed = [...include, 'python']
+    .filter(stat)
     .flatMap(listFiles)
-    .filter((path) => /\.(tsx?|pl|css|html)$/.test(path) && stat(path).ctimeMs >= sinceMs);
+    .filter((path) => /\.(tsx?|pl|py|css|html)$/.test(path) && stat(path).ctimeMs >= sinceMs);
   if (changed.length === 0) return true;
   if (changed.some((path) => path.startsWith('src/dashboard/'))) return false;
 
@@ -48,7 +49,7 @@ function transpile() {
   const flags = ['--outdir=dist', '--outbase=.', '--sourcemap', '--log-level=error'];
   const args = [...entryPoints, ...flags, `--target=${compilerOptions.target}`];
   if (entryPoints.length > 0 && !succeeds('node_modules/.bin/esbuild', ...args)) process.exit(1);
-  const isBundled = changed.some((path) => /^(src|raft|system|storage)\//.test(path));
+  const isBundled = changed.some((path) => /^(src|raft|system|storage|python)\//.test(path));
   if (isBundled && !succeeds(process.execPath, 'dist/src/build/library.js')) return false;
   if (!succeeds(process.execPath, 'dist/test/groups.js')) return false;
   writeFileSync(TRANSPILED, '');

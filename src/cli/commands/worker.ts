@@ -5,7 +5,7 @@ import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js
 import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { isIP } from 'node:net';
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -128,11 +128,11 @@ export function createCommand(): Command {
     .option('--volumes <directory>', 'the directory for its volumes (default: in --data-dir)')
     .option(
       '--slots <n>',
-      'how many tasks it runs at once (default: 10, or as many as --threads or --processes, for each --handlers)',
+      'how many tasks it runs at once (default: 10, or as many as --threads or --processes can run, for each --handlers)',
     )
     .option(
       '--handlers <file>',
-      'a module whose default export is defineHandlers({...}) of quorate/worker, a Python file, or a program with handlers; may be repeated',
+      'a module whose default export is defineHandlers({...}) of quorate/worker, a Python file or module such as shop.tasks, or a program with handlers; may be repeated',
       collect,
     )
     .option(
@@ -141,7 +141,7 @@ export function createCommand(): Command {
     )
     .option(
       '--processes <n>',
-      'how many processes run a Python file or program of --handlers, each with one task at a time (default: one per core, at most --slots)',
+      'how many processes run a Python file or program of --handlers, each with one task at a time unless it asks for more (default: one per core, at most --slots)',
     )
     .option(
       '--max-tasks-per-process <n>',
@@ -275,8 +275,8 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
       ...omitUndefined({
         cpuMillis: parseOptional(parseCpuMillis, flags.cpu, name('--cpu')),
         memoryMiB: parseOptional(parseMemoryMiB, flags.memory, name('--memory')),
+        slots,
       }),
-      slots,
     },
     devices: parseDeviceIds(flags.device ?? [], name('--device')),
     ...omitUndefined({
@@ -314,7 +314,7 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
 
 function parseHandlerFlags(flags: Omit<Flags, 'managers'>) {
   const name = (flag: string): string => nameOf(flags, flag);
-  const files = (flags.handlers ?? []).map((path) => pathToFileURL(resolve(path)));
+  const files = (flags.handlers ?? []).map(toHandlersUrl);
   const { threads, processes, maxTasksPerProcess: maxTasks, python } = flags;
   const options = omitUndefined({
     threads: parseOptional(parseInteger, threads, name('--threads'), 1, 1000),
@@ -344,11 +344,23 @@ function parseHandlerFlags(flags: Omit<Flags, 'managers'>) {
       throw invalidConfig(
         `${name(flag)}: this needs --handlers with a Python file, or with an executable program`,
       );
-  const handlers = files.map((file) => (runsInMainThread(file, flags) ? {} : file));
-  const slots =
-    parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000) ??
-    getDefaultSlots({ ...options, handlers });
+  const slots = parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000);
   return { ...options, files, slots };
+}
+
+const PYTHON_MODULE = /^[a-z_]\w*(\.[a-z_]\w*)*$/i;
+const FILE_EXTENSION = /\.([mc]?[jt]sx?|json|py|pl|rb|php|sh)$/;
+/** What a loader such as tsx may add to a path. */
+const IMPLIED_SUFFIXES = ['', '.ts', '.js', '/index.ts', '/index.js'];
+
+/** A name such as `shop.tasks` is a Python module, unless there is such a file. */
+function toHandlersUrl(text: string): URL {
+  const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
+  const isModule =
+    PYTHON_MODULE.test(text) &&
+    !FILE_EXTENSION.test(text) &&
+    !IMPLIED_SUFFIXES.some((suffix) => isFile(text + suffix));
+  return isModule ? new URL(`python:${text}`) : pathToFileURL(resolve(text));
 }
 
 const runsInMainThread = (file: URL, { threads }: Pick<Flags, 'threads'>): boolean =>
@@ -426,15 +438,20 @@ export async function check(flags: Flags): Promise<string> {
 
 export function describeWork(
   options: ReturnType<typeof parseNodeFlags>['options'],
-  { handlers }: Pick<Flags, 'handlers'>,
+  flags: Pick<Flags, 'handlers' | 'threads'>,
 ): string {
+  const { handlers } = flags;
+  const sources = (handlers ?? [])
+    .map(toHandlersUrl)
+    .map((file) => (runsInMainThread(file, flags) ? {} : file));
+  const { slots = getDefaultSlots({ ...options, handlers: sources }) } = options.capacity;
   const runs =
     [
       ...(options.exec ? ['programs'] : []),
       ...(options.containers === false ? [] : ['containers']),
       ...(handlers === undefined ? [] : [`the handlers of ${handlers.join(', ')}`]),
     ].join(' and ') || 'nothing';
-  return `runs ${runs}, and has ${pluralize(options.capacity.slots, 'slot')}`;
+  return `runs ${runs}, and has ${pluralize(slots, 'slot')}`;
 }
 
 type HandlerFlags = Pick<Flags, 'handlers' | 'threads' | 'flagNames'>;

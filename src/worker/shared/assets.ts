@@ -2,8 +2,10 @@
  * The files that a worker loads at run time. In the published bundle, src/build/library.ts
  * replaces this module with one that contains them, so that they survive an application's bundler.
  */
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { Worker as Thread, type WorkerOptions } from 'node:worker_threads';
+import { packageRoot } from '../../shared/package.js';
 
 export const THREADS = [
   'connection/connection-thread.js',
@@ -15,6 +17,14 @@ const locate = (path: string): URL => new URL(`../${path}`, import.meta.url);
 export const startThread = (path: (typeof THREADS)[number], options: WorkerOptions): Thread =>
   new Thread(locate(path), options);
 
-/** The text of a Perl or Python program. `path` is relative to src/worker. */
-export const readScript = (path: `${string}.${'pl' | 'py'}`): string =>
-  readFileSync(locate(path), 'utf8');
+/** The text of a Perl program. `path` is relative to src/worker. */
+export const readScript = (path: `${string}.pl`): string => readFileSync(locate(path), 'utf8');
+
+/** The Python package and the program that starts it, by their paths in python/. */
+export function readPythonFiles(): Readonly<Record<string, string>> {
+  const folder = join(packageRoot(), 'python');
+  const paths = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((path) => /^quorate.*(\.py|py\.typed)$/.test(path))
+    .sort();
+  return Object.fromEntries(paths.map((path) => [path, readFileSync(join(folder, path), 'utf8')]));
+}

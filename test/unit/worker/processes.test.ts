@@ -1,80 +1,15 @@
 /** Handlers in real Python processes. The worker's clock moves only when a test moves it. */
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { pathToFileURL } from 'node:url';
-import { formatErrorChain } from '../../../src/model/error-text.js';
-import type { Logger } from '../../../src/shared/logger.js';
-import { decodeValue, encodeValue } from '../../../src/shared/payload.js';
-import { createHandlers, getDefaultSlots } from '../../../src/worker/create-handlers.js';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { getDefaultSlots } from '../../../src/worker/create-handlers.js';
 import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.js';
-import type { ProcessPool } from '../../../src/worker/executors/handler/processes/pool.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import type { HandlerOptions } from '../../../src/worker/options.js';
-import { isAlive, temporary, waitFor } from '../../e2e/cluster.js';
-import t, { type Test } from '../../exact-tap.js';
+import { isAlive, waitFor } from '../../e2e/cluster.js';
+import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { ManualClock, settle } from '../../manual-clock.js';
-import { NEEDS_PYTHON, PYTHON } from '../../python.js';
+import { settle } from '../../manual-clock.js';
+import { NEEDS_PYTHON } from '../../python.js';
 import { slow } from '../../slow.js';
-import { assignment, handler, started } from './helpers.js';
-
-/** `evaluate` runs its input as the body of a handler. */
-const TASKS = `import os, sys, time
-from quorate import *
-@handler
-def echo(input, context): return input
-@handler
-def evaluate(input, context):
-    kind = "async " if "await " in input else ""
-    exec(compile(kind + "def body(context):\\n " + input.replace("\\n", "\\n "), __file__, "exec"), globals())
-    return body(context)
-def double(n): return 2 * n
-`;
-
-function open(
-  t: Test,
-  options: HandlerOptions = {},
-  files: Record<string, string> = { 'tasks.py': TASKS },
-) {
-  const folder = temporary(t);
-  for (const [name, text] of Object.entries(files)) {
-    mkdirSync(dirname(join(folder, name)), { recursive: true });
-    writeFileSync(join(folder, name), text, { mode: 0o755 });
-  }
-  const file = join(folder, Object.keys(files)[0] as string);
-  const clock = new ManualClock();
-  const errors: Record<string, unknown>[] = [];
-  const logger: Logger = {
-    log: (level, _, fields = {}) => void (level === 'error' && errors.push(fields)),
-    child: () => logger,
-  };
-  const all = { handlers: pathToFileURL(file), processes: 1, python: PYTHON, ...options };
-  const pool = createHandlers(all, clock, logger).handler as ProcessPool;
-  t.teardown(() => pool.close());
-  let epoch = 0;
-  const start = async (input: unknown, name = 'evaluate') => {
-    await pool.handlers;
-    const reservation = pool.reserve();
-    const refusal = await reservation.ready;
-    if (refusal !== null) throw new Error(refusal);
-    const progress: unknown[][] = [];
-    const payload = encodeValue(input) as string;
-    const attempt = reservation.start(
-      { ...assignment(++epoch), run: { type: 'handler', name, input: null, payload } },
-      { progress: (...values) => progress.push(values), output: new AttemptOutput() },
-    );
-    void attempt.done.then(reservation.release);
-    return { attempt, untilProgress: () => waitFor('progress', () => progress[0]) };
-  };
-  const run = async (input: unknown, name?: string) => (await start(input, name)).attempt.done;
-  const value = async (input: unknown, name?: string) => {
-    const { state, result } = await run(input, name);
-    if (state !== 'succeeded') throw new Error(formatErrorChain(result) + result.output);
-    return decodeValue(result.payload ?? 'null');
-  };
-  const getPid = () => value('return os.getpid()') as Promise<number>;
-  return { pool, file, clock, errors, start, run, value, getPid };
-}
+import { handler, started } from './helpers.js';
+import { open, TASKS } from './process-pool.js';
 
 t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
   const { value, run, getPid } = open(t);
@@ -101,6 +36,7 @@ return [{Int64(): {datetime.date(2020, 1, 2): enum.Enum("Color", {"RED": "red"})
     ['return {(1, 2): 3}', /cannot be written as JSON: keys must be/],
     ['return {1}', /cannot be written as JSON: it contains a value of the type set/],
     ['return float("nan")', /cannot be written as JSON/],
+    ['return {"a": [1, {"b": float("nan")}]}', /JSON: value\.a\[1\]\.b is NaN/],
     ['return "x" * (1 << 20)', /at most 1048576/],
     ['return "x" * (9 << 20)', /result is too large/],
     ['context.progress("x" * 20000)', /the progress cannot be stored/],

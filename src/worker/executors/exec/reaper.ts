@@ -5,7 +5,8 @@ import type { Logger } from '../../../shared/logger.js';
 const GRACE_S = 5;
 
 /** Reads `+ group` and `- group` lines, and terminates the remaining groups at end of input. */
-const SCRIPT = `
+const createScript = (kills: boolean): string => `
+${kills ? "trap '' TERM INT" : ''}
 groups=' '
 while read -r change group; do
   case "$change$groups" in
@@ -13,7 +14,7 @@ while read -r change group; do
     -*" $group "*) groups="\${groups%%" $group "*} \${groups#*" $group "}" ;;
   esac
 done
-for group in $groups; do kill -s TERM -- "-$group" 2>/dev/null; done
+for group in $groups; do kill -s ${kills ? 'KILL' : 'TERM'} -- "-$group" 2>/dev/null; done
 left=${GRACE_S}
 while [ "$left" -gt 0 ]; do
   alive=
@@ -32,12 +33,15 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
  */
 export class ProcessReaper {
   readonly #logger: Logger;
+  readonly #script: string;
   readonly #groups = new Set<number>();
   #shell: ChildProcess | null = null;
   #missing = false;
   #warned = false;
 
-  constructor(logger: Logger) {
+  /** `kills` is for programs that outlast SIGTERM and SIGINT. The reaper then does so too. */
+  constructor(logger: Logger, { kills = false } = {}) {
+    this.#script = createScript(kills);
     this.#logger = logger;
   }
 
@@ -61,7 +65,7 @@ export class ProcessReaper {
     if (this.#missing) return;
     let shell: ChildProcess;
     try {
-      shell = spawn('/bin/sh', ['-c', SCRIPT], {
+      shell = spawn('/bin/sh', ['-c', this.#script], {
         detached: true,
         stdio: ['pipe', 'ignore', 'ignore'],
         cwd: '/',

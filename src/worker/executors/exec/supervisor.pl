@@ -25,7 +25,8 @@
 #   kill          sends SIGKILL to every process, until none is left
 #   open_input    the next program reads from a pipe. If the worker dies, that program is killed at
 #                 once, and never sees the end of its input
-#   open_channel  like open_input, but that pipe is descriptor 3, and descriptor 4 leads back
+#   open_channel  like open_input, but that pipe is descriptor 3, and descriptor 4 leads back. The
+#                 supervisor then outlasts a SIGTERM or SIGINT to the worker's whole tree
 #   input LENGTH  LENGTH bytes for that pipe follow
 #   end_input     closes the pipe after those bytes
 #   pause NUMBER  1 stops reading the output, and 0 continues
@@ -436,7 +437,7 @@ for (;;) {
       $head += $number;
     }
     elsif ($command eq 'open_input') { $unwritten = '' }
-    elsif ($command eq 'open_channel') { ($unwritten, $has_channel) = ('', 1) }
+    elsif ($command eq 'open_channel') { ($unwritten, $has_channel) = ('', 1); $SIG{TERM} = $SIG{INT} = sub {} }
     elsif ($command eq 'end_input') { $input_ended = 1 }
     elsif ($command eq 'pause') { $paused = $number }
     elsif ($command eq 'stop') { stop($number) }

@@ -9,6 +9,8 @@ export interface HandlerInfo {
   readonly concurrency: { readonly [name: string]: number };
   /** A fingerprint of each input schema, by handler. */
   readonly schemas: { readonly [name: string]: string };
+  /** What processes that run many tasks at once add to the default slots of the worker. */
+  readonly extraSlots?: number;
 }
 
 const MAX_CONCURRENCY = 100_000;

@@ -18,21 +18,27 @@ import {
 import { AttemptOutput } from '../../output.js';
 import { requireKept } from '../../results.js';
 import { createHandlerExecutor } from '../handler.js';
+import { type Message, packValue, parseFailure, protocolError, unpackValue } from './messages.js';
 import {
-  type Message,
-  packValue,
-  parseFailure,
-  processError,
-  protocolError,
-  unpackValue,
-} from './messages.js';
-import { type HandlerProcess, KILL_WAIT_MS, type ProcessListener } from './process.js';
+  type HandlerProcess,
+  IGNORED_STOP,
+  KILL_WAIT_MS,
+  type ProcessListener,
+} from './process.js';
 
 const CONTEXT_FIELDS = [
   ...['taskId', 'attempt', 'maxAttempts', 'queue', 'group', 'labels', 'headers', 'submittedAt'],
   ...['devices', 'secrets', 'volumes', 'parameters'],
   ...['arrayIndex', 'arraySize', 'workflowId', 'workflowMember'],
 ] as (keyof HandlerContext)[];
+
+/**
+ * Never after a deploy or a preemption: the task continues elsewhere, and a `finally` could remove
+ * what its next attempt needs.
+ */
+const INTERRUPTING_REASONS: readonly StopReason[] = ['timeout', 'deadline', 'cancelled'];
+/** How long an interrupted handler may clean up. */
+const INTERRUPT_GRACE_MS = 1000;
 
 /** Stays empty. The output is added once, when the process has finished the attempt. */
 const NO_OUTPUT = new AttemptOutput();
@@ -48,6 +54,11 @@ interface Call {
  * An attempt in a process. It runs an ordinary handler, the proxy, which passes its input and its
  * context on. So results, errors, progress and checkpoints follow the rules of handler.ts. The
  * attempt is done when the proxy has its outcome, and the process no longer works on it.
+ *
+ * A stop takes these steps, for as long as the handler runs:
+ *   1. The message `stop`.
+ *   2. After the stop timeout, an interrupt, if the reason and the process allow one.
+ *   3. The process is retired, and so killed. After an interrupt, that happens in any case.
  */
 export class ProcessAttempt implements RunningAttempt, ProcessListener {
   readonly done: Promise<ExecutionOutcome>;
@@ -61,7 +72,9 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #call: Call | null = null;
   #outcome: ExecutionOutcome | null = null;
   #awaitsReply = false;
-  /** When the process is killed, on the clock; infinite until it is asked to stop. */
+  #wasInterrupted = false;
+  #onCallEnd: (() => void) | null = null;
+  /** When the stop timeout ends, on the clock; infinite until it is asked to stop. */
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
@@ -97,7 +110,10 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   }
 
   leftover(): Promise<void> | null {
-    return this.#call === null ? null : this.#process.ended.then(() => {});
+    if (this.#call === null) return null;
+    return new Promise((resolve) => {
+      this.#onCallEnd = resolve;
+    });
   }
 
   onOutput(stream: OutputStream, chunk: Uint8Array): void {
@@ -111,17 +127,25 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
 
   onMessage(message: Message): void {
     const { context, resolve, reject } = this.#call as Call;
-    const { type, name, epoch, cursor } = message;
+    const { type, name, epoch, cursor, stream, text } = message;
     switch (type) {
       case 'result':
       case 'error':
       case 'postpone':
+        if (this.#wasInterrupted) {
+          this.#retire();
+          return;
+        }
         if (epoch !== this.#assignment.epoch)
           throw protocolError(`"${type}" without the "epoch" of its "run"`);
         if (this.#awaitsReply) throw protocolError(`"${type}" before the reply to its request`);
         if (type === 'result') resolve(unpackValue(message));
         else reject(parseFailure(message));
         this.#endCall();
+        return;
+      case 'log':
+        if (typeof text !== 'string') throw protocolError('a "log" without a "text"');
+        this.onOutput(stream === 'stderr' ? stream : 'stdout', Buffer.from(text));
         return;
       case 'progress':
         try {
@@ -161,7 +185,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
         context: Object.fromEntries(CONTEXT_FIELDS.map((field) => [field, context[field]])),
       });
       this.#call = { context, resolve, reject };
-      this.#process.attach(this, context.secrets);
+      this.#process.attach(context.epoch, this, context.secrets);
     });
   }
 
@@ -177,7 +201,8 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   }
 
   #reply(fields: Message): void {
-    if (this.#awaitsReply) this.#process.send({ type: 'reply', ...fields });
+    if (this.#awaitsReply)
+      this.#process.send({ type: 'reply', epoch: this.#assignment.epoch, ...fields });
     this.#awaitsReply = false;
   }
 
@@ -208,21 +233,43 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #stopProcess(reason: StopReason, graceMs: number): void {
     const killAt = this.#clock.nowMs() + graceMs;
     if (this.#call === null || killAt >= this.#killAt) return;
-    if (this.#timer === null) this.#process.send({ type: 'stop', reason });
+    const { taskId, epoch } = this.#assignment;
+    const isFirst = this.#timer === null;
+    if (isFirst) this.#process.send({ type: 'stop', epoch, reason });
     this.#killAt = killAt;
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
-      const { taskId, epoch } = this.#assignment;
-      const text = 'a handler did not stop within its stop timeout';
-      this.#logger.log('warn', `${text}: killing its process`, { taskId, epoch, reason, graceMs });
-      this.#process.kill(processError('processExited', text));
-      this.#timer = this.#clock.after(KILL_WAIT_MS, () => this.#finish());
+      const when = this.#process.slots > 1 ? ' when its other tasks have ended' : '';
+      const text = `${IGNORED_STOP.message}: killing its process${when}`;
+      this.#logger.log('warn', text, { taskId, epoch, reason, graceMs });
+      if (isFirst && this.#process.canInterrupt && INTERRUPTING_REASONS.includes(reason))
+        this.#interrupt();
+      else this.#retire(reason === 'shutdown');
     });
+  }
+
+  #interrupt(): void {
+    this.#wasInterrupted = true;
+    this.#process.interrupt();
+    this.#timer = this.#clock.after(INTERRUPT_GRACE_MS, () => this.#retire());
+  }
+
+  /** A stopping worker does not wait for a `leftover`, so the outcome then waits for the kill. */
+  #retire(waitsForKill = false): void {
+    const giveUpLater = (): void => {
+      this.#timer = this.#clock.after(KILL_WAIT_MS, () =>
+        waitsForKill && !this.#process.isEnding ? giveUpLater() : this.#finish(),
+      );
+    };
+    this.#timer?.cancel();
+    this.#process.retire(this.#assignment.epoch);
+    giveUpLater();
   }
 
   #endCall(): void {
     this.#call = null;
-    this.#process.detach();
+    this.#onCallEnd?.();
+    this.#process.detach(this.#assignment.epoch);
     this.#timer?.cancel();
     this.#finish();
   }

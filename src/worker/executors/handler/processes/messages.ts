@@ -9,6 +9,7 @@ import type { HandlerInfo } from '../describe.js';
 
 export const MAX_LINE_BYTES = 8 << 20;
 const MAX_HANDLERS = 10_000;
+const MAX_SLOTS = 10_000;
 const MAX_CAUSES = 5;
 const NEWLINE = 0x0a;
 
@@ -75,8 +76,13 @@ export function unpackValue({ value = null, bytes }: Message): unknown {
   throw protocolError('"bytes" that are not base64');
 }
 
+export interface Ready extends HandlerInfo {
+  /** How many attempts the process runs at once. */
+  readonly slots: number;
+}
+
 /** Throws unless it is a valid `ready`. */
-export function parseReady({ type, handlers, concurrency }: Message): HandlerInfo {
+export function parseReady({ type, handlers, concurrency, slots = 1 }: Message): Ready {
   if (type !== 'ready') throw protocolError('another message before "ready"');
   if (!Array.isArray(handlers) || handlers.length === 0 || handlers.length > MAX_HANDLERS)
     throw protocolError(`a "ready" without a list of 1 to ${MAX_HANDLERS} "handlers"`);
@@ -85,13 +91,15 @@ export function parseReady({ type, handlers, concurrency }: Message): HandlerInf
       throw new Error(
         `'${name}' cannot be the name of a handler: begin with a letter or digit, and use only ASCII letters, digits and ._:-`,
       );
+  if (typeof slots !== 'number' || !Number.isInteger(slots) || slots < 1 || slots > MAX_SLOTS)
+    throw protocolError(`a "ready" whose "slots" are not a whole number from 1 to ${MAX_SLOTS}`);
   const limits = isObject(concurrency) ? concurrency : {};
   for (const [name, max] of Object.entries(limits))
     if (!Number.isInteger(max) || (max as number) < 1)
       throw new Error(
         `concurrency of handler '${name}': expected a whole number from 1, got ${max}`,
       );
-  return { names: [...new Set(handlers)], concurrency: limits as never, schemas: {} };
+  return { names: [...new Set(handlers)], concurrency: limits as never, schemas: {}, slots };
 }
 
 /** What a handler in TypeScript would have thrown, for an `error` or a `postpone`. */

@@ -8,6 +8,7 @@ import { Supervisor } from '../../exec/supervisor.js';
 import { type Executor, failure, finishedAttempt, type Reservation } from '../../executor.js';
 import type { HandlerInfo } from '../describe.js';
 import { ProcessAttempt } from './attempt.js';
+import type { Ready } from './messages.js';
 import { HandlerProcess, KILL_WAIT_MS, type ProcessOptions } from './process.js';
 
 /** The pause after a process that has served no task. It doubles with each such process in a row. */
@@ -15,6 +16,8 @@ const MIN_RESTART_MS = 1000;
 const MAX_RESTART_MS = 30_000;
 /** How long a process may be missing before the cluster is told. Most starts are faster. */
 const WITHDRAW_MS = 1000;
+/** The most that a node can register for a handler. */
+const MAX_CONCURRENCY = 100_000;
 const NOT_READY = 'no process was ready for its handler';
 
 export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
@@ -28,25 +31,34 @@ export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
 }
 
 /** The place of one process, and of its successors. */
-interface Slot {
+interface Place {
   process: HandlerProcess | null;
+  /** A process with many slots that only finishes its attempts. One at most, to bound memory. */
+  predecessor: HandlerProcess | null;
   /** Set during the pause before the next process. */
   timer: Timer | null;
   pauseMs: number;
 }
 
+/** The reservations of a process. */
+interface Usage {
+  held: number;
+  /** Also those whose attempts have ended. */
+  total: number;
+}
+
 /**
  * Keeps `size` processes for the handlers of one file. An attempt begins only when it has a process
  * that is ready, so a start takes nothing from its timeout. The cluster is offered as many attempts
- * of each handler as there are ready processes (docs/decisions/worker.md).
+ * of each handler as the ready processes have slots (docs/decisions/worker.md).
  */
 export class ProcessPool implements Executor {
   /** Resolves when the first process is ready. Rejects if one fails before that. */
   readonly handlers: Promise<HandlerInfo>;
   readonly #options: PoolOptions;
   readonly #reaper: ProcessReaper;
-  readonly #slots: readonly Slot[];
-  readonly #reserved = new Set<HandlerProcess>();
+  readonly #places: readonly Place[];
+  readonly #usage = new WeakMap<HandlerProcess, Usage>();
   /** Oldest first. Each gets a process, or null if its attempt should go elsewhere. */
   readonly #waiting = new Set<(process: HandlerProcess | null) => void>();
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
@@ -59,10 +71,11 @@ export class ProcessPool implements Executor {
 
   constructor(options: PoolOptions) {
     this.#options = options;
-    this.#reaper = new ProcessReaper(options.logger);
+    this.#reaper = new ProcessReaper(options.logger, { kills: options.python !== null });
     this.#offered = options.size;
-    this.#slots = Array.from({ length: options.size }, () => ({
+    this.#places = Array.from({ length: options.size }, () => ({
       process: null,
+      predecessor: null,
       timer: null,
       pauseMs: 0,
     }));
@@ -77,12 +90,16 @@ export class ProcessPool implements Executor {
 
   reserve(): Reservation {
     let held: HandlerProcess | null = null;
+    let hasStarted = false;
     let grant!: (process: HandlerProcess | null) => void;
     const ready = new Promise<string | null>((resolve) => {
       grant = (process) => {
         this.#waiting.delete(grant);
         held = process;
-        if (process !== null) this.#reserved.add(process);
+        if (process !== null) {
+          this.#getUsage(process).held++;
+          this.#getUsage(process).total++;
+        }
         resolve(process === null ? NOT_READY : null);
       };
     });
@@ -92,11 +109,17 @@ export class ProcessPool implements Executor {
     this.#reconcile();
     return {
       ready,
-      start: (assignment, hooks, resources) =>
-        new ProcessAttempt(held as HandlerProcess, assignment, hooks, resources, this.#options),
+      start: (assignment, hooks, resources) => {
+        const process = held as HandlerProcess;
+        hasStarted = true;
+        return new ProcessAttempt(process, assignment, hooks, resources, this.#options);
+      },
       release: () => {
         this.#waiting.delete(grant);
-        if (held !== null) this.#reserved.delete(held);
+        if (held !== null) {
+          this.#getUsage(held).held--;
+          if (!hasStarted) this.#getUsage(held).total--;
+        }
         held = null;
         this.#reconcile();
       },
@@ -116,11 +139,10 @@ export class ProcessPool implements Executor {
     this.#load.reject(new Error('was still being loaded when the worker stopped'));
     this.#withdrawal?.cancel();
     for (const grant of this.#waiting) grant(null);
-    for (const { process, timer } of this.#slots) {
-      timer?.cancel();
-      process?.end();
-    }
-    const ended = Promise.all(this.#slots.map(({ process }) => process?.ended));
+    for (const { timer } of this.#places) timer?.cancel();
+    const processes = this.#places.flatMap(({ process, predecessor }) => [process, predecessor]);
+    for (const process of processes) process?.end();
+    const ended = Promise.all(processes.map((process) => process?.ended));
     await waitAtMost(this.#options.clock, KILL_WAIT_MS, ended);
     this.#reaper.close();
   }
@@ -132,22 +154,64 @@ export class ProcessPool implements Executor {
   /** Starts, ends and hands out processes. Called after every change. */
   #reconcile(): void {
     if (this.#phase === 'closed') return;
-    for (const slot of this.#slots) {
-      const { process } = slot;
-      if (process === null) {
-        if (slot.timer === null && this.#isNeeded) this.#startProcess(slot);
-      } else if (this.#reserved.has(process)) continue;
-      else if (!this.#isNeeded || process.tasks >= this.#options.maxTasks) process.end();
-      else if (process.isReady) this.#waiting.values().next().value?.(process);
+    for (const place of this.#places) this.#reconcilePlace(place);
+    for (const grant of this.#waiting) {
+      const process = this.#findEmptiest();
+      if (process === null) break;
+      grant(process);
     }
     if (this.#names !== null) this.#updateOffer(false);
+  }
+
+  #reconcilePlace(place: Place): void {
+    const { process } = place;
+    // With one slot, the successor waits for the exit: a GPU may have room for only one model.
+    if (
+      process !== null &&
+      process.slots > 1 &&
+      this.#isSpent(process) &&
+      place.predecessor === null
+    )
+      [place.process, place.predecessor] = [null, process];
+    if (place.predecessor !== null) this.#endIfIdle(place.predecessor);
+    if (place.process === null) {
+      if (place.timer === null && this.#isNeeded) this.#startProcess(place);
+    } else if (!this.#isNeeded || this.#isSpent(place.process)) this.#endIfIdle(place.process);
+  }
+
+  #endIfIdle(process: HandlerProcess): void {
+    if (this.#getUsage(process).held === 0) process.end();
+  }
+
+  #getUsage(process: HandlerProcess): Usage {
+    return this.#usage.get(process) as Usage;
+  }
+
+  #isSpent(process: HandlerProcess): boolean {
+    return process.isRetired || this.#getUsage(process).total >= this.#options.maxTasks;
+  }
+
+  /** The process with the most free slots, or null if none takes an attempt. */
+  #findEmptiest(): HandlerProcess | null {
+    let [emptiest, most]: [HandlerProcess | null, number] = [null, 0];
+    for (const { process } of this.#places) {
+      if (process === null || !process.isReady || this.#isSpent(process)) continue;
+      const free = process.slots - this.#getUsage(process).held;
+      if (free > most) [emptiest, most] = [process, free];
+    }
+    return emptiest;
+  }
+
+  /** The last task of a process with one slot fills the offer, so nothing needs to be withdrawn. */
+  #isOffered(process: HandlerProcess | null): boolean {
+    return process?.isReady === true && (process.slots === 1 || !this.#isSpent(process));
   }
 
   /** Offers more at once, and less only when the withdrawal is due. */
   #updateOffer(isDue: boolean): void {
     const { clock, size, onChange } = this.#options;
     const ready = this.#isNeeded
-      ? this.#slots.filter(({ process }) => process?.isReady).length
+      ? this.#places.filter(({ process }) => this.#isOffered(process)).length
       : size;
     const isLess = ready < this.#offered;
     if (isLess && !isDue) {
@@ -162,11 +226,15 @@ export class ProcessPool implements Executor {
     if (isLess) for (const grant of this.#waiting) grant(null);
   }
 
-  #startProcess(slot: Slot): void {
+  #startProcess(place: Place): void {
     const options = { ...this.#options, createLauncher: () => this.#createLauncher() };
-    const process = new HandlerProcess(options, (info) => this.#onReady(info));
-    slot.process = process;
-    void process.ended.then((cause) => this.#onEnded(slot, process, cause));
+    const process = new HandlerProcess(options, {
+      onReady: (ready) => this.#onReady(ready),
+      onRetired: () => this.#reconcile(),
+    });
+    this.#usage.set(process, { held: 0, total: 0 });
+    place.process = process;
+    void process.ended.then((cause) => this.#onEnded(place, process, cause));
   }
 
   async #createLauncher(): Promise<ProcessLauncher> {
@@ -183,16 +251,18 @@ export class ProcessPool implements Executor {
     return ProcessGroup.start(this.#reaper, clock);
   }
 
-  #onReady({ names, concurrency }: HandlerInfo): void {
+  #onReady({ names, concurrency, slots }: Ready): void {
     this.#names ??= names;
     const missing = this.#names.find((name) => !names.includes(name));
     if (missing !== undefined)
       throw new Error(`the file no longer has the handler '${missing}': restart the worker`);
     const limits = new Map(Object.entries(concurrency));
-    const getLimit = (name: string) => Math.min(this.#offered, limits.get(name) ?? this.#offered);
+    const getLimit = (name: string) =>
+      Math.min(this.#offered * slots, limits.get(name) ?? MAX_CONCURRENCY);
     this.#load.resolve({
       names,
       schemas: {},
+      extraSlots: this.#options.size * (slots - 1),
       get concurrency() {
         return Object.fromEntries(names.map((name) => [name, getLimit(name)]));
       },
@@ -200,35 +270,37 @@ export class ProcessPool implements Executor {
     this.#reconcile();
   }
 
-  #onEnded(slot: Slot, process: HandlerProcess, { message }: Error): void {
+  #onEnded(place: Place, process: HandlerProcess, { message }: Error): void {
     const { file, clock, logger } = this.#options;
-    slot.process = null;
+    const hasSuccessor = place.predecessor === process;
+    if (hasSuccessor) place.predecessor = null;
+    else place.process = null;
     if (this.#phase === 'closed') return;
     if (this.#names === null) {
       this.#load.reject(new Error(`could not be loaded: ${message}`));
       void this.close();
       return;
     }
-    if (process.tasks > 0 || process.wasEndedByWorker) {
-      slot.pauseMs = 0;
+    if (hasSuccessor || process.tasks > 0 || process.wasEndedByWorker) {
+      place.pauseMs = 0;
       if (!process.wasEndedByWorker)
         logger.log('warn', 'a process for handlers has ended, and is replaced', {
           file,
           error: message,
         });
     } else {
-      slot.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * slot.pauseMs));
+      place.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * place.pauseMs));
       logger.log(
         'error',
         'a process for handlers ended before its first task, and is started again after a pause',
         {
           file,
-          pauseMs: slot.pauseMs,
+          pauseMs: place.pauseMs,
           error: message,
         },
       );
-      slot.timer = clock.after(slot.pauseMs, () => {
-        slot.timer = null;
+      place.timer = clock.after(place.pauseMs, () => {
+        place.timer = null;
         this.#reconcile();
       });
     }

@@ -1,7 +1,7 @@
-import { mkdtempSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
-import { tmpdir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { constants, tmpdir } from 'node:os';
+import { dirname, join, resolve } from 'node:path';
 import { OUTPUT_HEADING } from '../../../../model/error-text.js';
 import { stringifyJson } from '../../../../model/json-numbers.js';
 import { parseToken } from '../../../../protocol/token.js';
@@ -10,16 +10,16 @@ import type { Logger } from '../../../../shared/logger.js';
 import { oomScoreAdjFor } from '../../../resources/cgroups.js';
 import type { OutputStream, ProcessLauncher, Program, ProgramExit } from '../../exec/launcher.js';
 import { explainStartError } from '../../exec/start-error.js';
-import { SecretMask } from '../../mask.js';
 import { signalName } from '../../signals.js';
-import type { HandlerInfo } from '../describe.js';
 import {
   type Message,
   MessageReader,
   parseReady,
   processError,
   protocolError,
+  type Ready,
 } from './messages.js';
+import { WorkerOutput } from './worker-output.js';
 
 /** How long a process may take to exit after the end of its input. */
 const EXIT_GRACE_MS = 2000;
@@ -29,18 +29,31 @@ export const KILL_WAIT_MS = 5000;
 const MAX_START_CHARS = 8192;
 
 const ENDED_BY_WORKER = processError('processExited', "the worker has ended the handler's process");
+export const IGNORED_STOP = processError(
+  'processExited',
+  'a handler did not stop within its stop timeout',
+);
 
 export interface ProcessOptions {
-  /** The absolute path of the file with the handlers. */
+  /** The absolute path of the file with the handlers, or the name of a Python module. */
   readonly file: string;
-  /** The interpreter and the text of quorate.py, or null if the file is itself a program. */
-  readonly python: { readonly interpreter: string; readonly module: string } | null;
+  /** The interpreter and the files of python/, or null if the file is itself a program. */
+  readonly python: {
+    readonly interpreter: string;
+    readonly files: Readonly<Record<string, string>>;
+  } | null;
   readonly createLauncher: () => Promise<ProcessLauncher>;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** The attempt that a process runs. */
+export interface ProcessEvents {
+  /** If it throws, the start has failed. */
+  onReady(ready: Ready): void;
+  onRetired(): void;
+}
+
+/** An attempt that a process runs. */
 export interface ProcessListener {
   /** Throws if the message breaks the protocol. */
   onMessage(message: Message): void;
@@ -49,17 +62,29 @@ export interface ProcessListener {
   onEnd(cause: Error): void;
 }
 
-/** One long-lived process with handlers, and its descendants. */
+/**
+ * One long-lived process with handlers, and its descendants. With one slot, all its messages and
+ * output belong to its attempt. With more, each message names an epoch, and output goes to the
+ * worker's log.
+ *
+ *   loading -> ready     it has sent `ready`
+ *   ready   -> retired   a handler has ignored a stop. It takes no more attempts
+ *   retired -> ending    only such handlers are left, and it is killed
+ *   any     -> ending    it exits, breaks the protocol, or is ended by its pool
+ */
 export class HandlerProcess {
   /** Resolves with the cause when the process and its descendants are gone. */
   readonly ended: Promise<Error>;
   readonly #options: ProcessOptions;
-  readonly #onReady: (info: HandlerInfo) => void;
+  readonly #events: ProcessEvents;
   readonly #reader = new MessageReader();
   #launcher: ProcessLauncher | null = null;
-  #listener: ProcessListener | null = null;
-  /** Those of the latest attempt, whose threads may still write. */
-  #secrets: Readonly<Record<string, string>> = {};
+  /** By epoch. */
+  readonly #listeners = new Map<unknown, ProcessListener>();
+  /** The epochs of the attempts that have ever ignored a stop. */
+  readonly #overdue = new Set<unknown>();
+  readonly #output = new WorkerOutput((stream, text) => this.#log(stream, text));
+  #slots = 1;
   /** The end of its output, or null once it has been ready. */
   #startOutput: string | null = '';
   /** Why it is ending, or null. */
@@ -67,25 +92,43 @@ export class HandlerProcess {
   #timer: Timer | null = null;
   #tasks = 0;
 
-  /** If `onReady` throws, the start has failed. */
-  constructor(options: ProcessOptions, onReady: (info: HandlerInfo) => void) {
+  constructor(options: ProcessOptions, events: ProcessEvents) {
     this.#options = options;
-    this.#onReady = onReady;
+    this.#events = events;
     this.ended = this.#run()
       .catch((error: Error) => this.kill(error))
       .then(() => {
         const cause = this.#cause as Error;
         this.#timer?.cancel();
-        this.#listener?.onEnd(cause);
+        this.#output.end();
+        for (const listener of this.#listeners.values()) listener.onEnd(cause);
         return this.#startOutput
           ? new Error(cause.message + OUTPUT_HEADING + this.#startOutput.trimEnd())
           : cause;
       });
   }
 
-  /** Whether it has loaded its handlers, and is not ending. */
+  /** Whether it has loaded its handlers, and takes attempts. */
   get isReady(): boolean {
-    return this.#startOutput === null && this.#cause === null;
+    return this.#startOutput === null && !this.isRetired && !this.isEnding;
+  }
+
+  get isRetired(): boolean {
+    return this.#overdue.size > 0;
+  }
+
+  get isEnding(): boolean {
+    return this.#cause !== null;
+  }
+
+  /** How many attempts it runs at once. */
+  get slots(): number {
+    return this.#slots;
+  }
+
+  /** An exception cannot be aimed at one of many tasks, and only our own package raises it. */
+  get canInterrupt(): boolean {
+    return this.#options.python !== null && this.#slots === 1;
   }
 
   /** Whether `end` is the cause of its end. */
@@ -98,15 +141,36 @@ export class HandlerProcess {
     return this.#tasks;
   }
 
-  /** Until `detach`, everything from the process belongs to this attempt. */
-  attach(listener: ProcessListener, secrets: Readonly<Record<string, string>>): void {
-    this.#listener = listener;
-    this.#secrets = secrets;
+  attach(
+    epoch: number,
+    listener: ProcessListener,
+    secrets: Readonly<Record<string, string>>,
+  ): void {
+    this.#listeners.set(epoch, listener);
+    this.#output.addSecrets(secrets);
     this.#tasks++;
   }
 
-  detach(): void {
-    this.#listener = null;
+  detach(epoch: number): void {
+    this.#listeners.delete(epoch);
+    this.#killIfOnlyOverdue();
+  }
+
+  /** Raises an exception in the handler: see python/quorate/_process/signals.py. */
+  interrupt(): void {
+    this.#launcher?.stop(constants.signals.SIGWINCH);
+  }
+
+  /** This attempt has ignored a stop. The process is killed once its other attempts have ended. */
+  retire(epoch: number): void {
+    this.#overdue.add(epoch);
+    this.#killIfOnlyOverdue();
+    this.#events.onRetired();
+  }
+
+  #killIfOnlyOverdue(): void {
+    if (this.isRetired && [...this.#listeners.keys()].every((epoch) => this.#overdue.has(epoch)))
+      this.kill(IGNORED_STOP);
   }
 
   send(message: Message): void {
@@ -122,7 +186,7 @@ export class HandlerProcess {
   /** Lets an idle process exit by itself, so that it can clean up. Kills any other. */
   end(): void {
     if (this.#cause !== null) return;
-    if (this.isReady && this.#listener === null) {
+    if (this.isReady && this.#listeners.size === 0) {
       this.#cause = ENDED_BY_WORKER;
       this.#launcher?.endInput();
       this.#timer = this.#options.clock.after(EXIT_GRACE_MS, () => this.kill(ENDED_BY_WORKER));
@@ -139,12 +203,17 @@ export class HandlerProcess {
       if (this.#cause !== null) return;
       // Nothing is awaited before the launch, after which a supervisor removes this if the worker dies.
       scratch = mkdtempSync(resolve(tmpdir(), 'quorate-handlers-'));
-      // It must be a file, because the processes of `multiprocessing` import it again.
-      const module = join(scratch, 'quorate.py');
-      if (python !== null) writeFileSync(module, python.module);
+      // They must be files, because the processes of `multiprocessing` import them again.
+      for (const [path, text] of Object.entries(python?.files ?? {})) {
+        mkdirSync(dirname(join(scratch, path)), { recursive: true });
+        writeFileSync(join(scratch, path), text);
+      }
       await this.#launch(this.#launcher, {
         // -u also turns off the buffers of C's stdio, so output cannot reach a later task's log.
-        argv: python === null ? [file] : [python.interpreter, '-u', module, file],
+        argv:
+          python === null
+            ? [file]
+            : [python.interpreter, '-u', join(scratch, 'quorate_worker.py'), file],
         environment: omitTokens(process.env),
         cwd: null,
         scratch,
@@ -195,23 +264,30 @@ export class HandlerProcess {
     );
   }
 
+  get #onlyListener(): ProcessListener | undefined {
+    return this.#slots === 1 ? this.#listeners.values().next().value : undefined;
+  }
+
   #onMessage(message: Message): void {
-    if (this.#listener !== null) this.#listener.onMessage(message);
-    else if (this.#startOutput === null) throw protocolError('a message while it ran no task');
+    const listener = this.#onlyListener ?? this.#listeners.get(message['epoch']);
+    if (listener !== undefined) listener.onMessage(message);
+    else if (this.#startOutput === null) throw protocolError('a message for no task that it runs');
     else if (this.#cause === null) {
-      const info = parseReady(message);
+      const ready = parseReady(message);
       this.#startOutput = null;
-      this.#onReady(info);
+      this.#slots = ready.slots;
+      this.#events.onReady(ready);
     }
   }
 
   #onOutput(stream: OutputStream, chunk: Uint8Array): void {
-    if (this.#listener !== null) {
-      this.#listener.onOutput(stream, chunk);
-      return;
-    }
+    const listener = this.#onlyListener;
+    if (listener === undefined) this.#output.write(stream, chunk);
+    else listener.onOutput(stream, chunk);
+  }
+
+  #log(stream: OutputStream, text: string): void {
     const { file, logger } = this.#options;
-    const text = new SecretMask(this.#secrets).text(Buffer.from(chunk).toString());
     if (this.#startOutput !== null)
       this.#startOutput = (this.#startOutput + text).slice(-MAX_START_CHARS);
     if (text.trim() !== '') logger.log('info', text.trimEnd(), { file, stream });
@@ -224,10 +300,15 @@ function describeExit({ code, signal }: ProgramExit): string {
   return `was ended by ${name}${name === 'SIGKILL' ? ', perhaps for lack of memory' : ''}`;
 }
 
-/** An application may keep its token under any name, so values are checked too. */
+/**
+ * An application may keep a token under any name, so values are checked too. One with the role
+ * `submit` stays there, so that handlers can submit tasks.
+ */
 const omitTokens = (environment: NodeJS.ProcessEnv): Record<string, string> =>
   Object.fromEntries(
     Object.entries(environment as Record<string, string>).filter(
-      ([name, value]) => !/^QUORATE_\w*TOKEN/.test(name) && parseToken(value.trim()) === null,
+      ([name, value]) =>
+        !/^QUORATE_\w*TOKEN/.test(name) &&
+        (parseToken(value.trim())?.role ?? 'submit') === 'submit',
     ),
   );

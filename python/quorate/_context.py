@@ -1,0 +1,138 @@
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from ._errors import QuorateError, StoppedError
+from ._process.attempt import Attempt
+from ._process.channel import pack, unpack
+
+
+class DependencyResult(NamedTuple):
+    """How a dependency has ended. `value` is None unless it has succeeded."""
+
+    id: str
+    state: str
+    value: Any
+    exit_code: int | None
+    output: str
+    error: str | None
+
+
+class Context:
+    """The second argument of a handler. Threads may use it, but only until the handler returns.
+
+    Its methods block. Those that wait for the cluster also have an awaitable form.
+    """
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        run = attempt.run
+        fields = run["context"]
+        self.handler: str = run["handler"]
+        self.epoch: int = run["epoch"]
+        """The fencing token of this attempt. Each later assignment has a larger one."""
+        self.task_id: str = fields["taskId"]
+        """The same in all attempts, so it can serve as an idempotency key."""
+        self.attempt: int = fields["attempt"]
+        """1 for the first try."""
+        self.max_attempts: int = fields["maxAttempts"]
+        self.queue: str = fields["queue"]
+        self.group: str = fields["group"]
+        self.labels: dict[str, str] = fields["labels"]
+        self.headers: dict[str, str] = fields["headers"]
+        self.submitted_at: int = fields["submittedAt"]
+        """Milliseconds since 1970."""
+        self.devices: dict[str, list[str]] = fields["devices"]
+        """The ids of its devices, by kind. No other attempt has them."""
+        self.secrets: dict[str, str] = fields["secrets"]
+        self.volumes: dict[str, str] = fields["volumes"]
+        """The directories of the task's volumes, by name."""
+        self.array_index: int | None = fields["arrayIndex"]
+        self.array_size: int | None = fields["arraySize"]
+        self.workflow_id: str | None = fields["workflowId"]
+        self.workflow_member: str | None = fields["workflowMember"]
+        self.parameters: dict[str, str] = fields["parameters"]
+
+    @property
+    def stop_reason(self) -> str | None:
+        """Why the attempt must stop, such as "cancelled", "timeout" or "shutdown"; or None."""
+        return self._attempt.notice_stop()
+
+    def raise_if_stopped(self) -> None:
+        """Raises StoppedError if the attempt must stop."""
+        if (reason := self.stop_reason) is not None:
+            raise StoppedError(reason)
+
+    def wait_for_stop(self, seconds: float = math.inf) -> bool:
+        """Like time.sleep, but returns True as soon as the attempt must stop."""
+        deadline = time.monotonic() + seconds
+        while self.stop_reason is None:
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
+                return False
+            self._attempt.pause(remaining)
+        return True
+
+    def log(self, text: object) -> None:
+        """Writes a line to the task's log, as `print` does."""
+        self._attempt.log("stdout", f"{text}\n")
+
+    def progress(self, value: Any, message: str | None = None) -> None:
+        """Reports a fraction from 0 to 1, or any other JSON value of at most 16 KiB."""
+        if hasattr(value, "tolist"):
+            value = value.tolist()
+        if isinstance(value, float) and not math.isfinite(value):
+            value = None
+        self._attempt.send(self._attempt.encode("progress", "the progress", value=value, message=message))
+
+    def get_checkpoint(self, name: str, default: Any = None) -> Any:
+        """The value that `set_checkpoint` has stored last, in any attempt of this task."""
+        return unpack(self._call(self._attempt.encode("getCheckpoint", "the checkpoint", name=name)), default)
+
+    def set_checkpoint(self, name: str, value: Any) -> None:
+        """Stores JSON or bytes with the task. Returns when the cluster has it on disk."""
+        self._call(self._encode_checkpoint(name, value))
+
+    def results(self) -> list[DependencyResult]:
+        """The results of the task's dependencies, in the order of `dependsOn`."""
+        return list(self.stream_results())
+
+    def stream_results(self) -> Iterator[DependencyResult]:
+        """Like `results`, with one page in memory at a time."""
+        cursor = None
+        while True:
+            page = self._call(self._attempt.encode("getResults", "the cursor", cursor=cursor))
+            for each in page["results"]:
+                yield DependencyResult(
+                    each["id"], each["state"], unpack(each), each["exitCode"], each["output"], each["error"]
+                )
+            if (cursor := page["cursor"]) is None:
+                return
+
+    async def aget_checkpoint(self, name: str, default: Any = None) -> Any:
+        """Like `get_checkpoint`, without blocking the event loop."""
+        return await self._attempt.call_in_thread(lambda: self.get_checkpoint(name, default))
+
+    async def aset_checkpoint(self, name: str, value: Any) -> None:
+        """Like `set_checkpoint`, without blocking the event loop. Calls are stored in their order."""
+        request = self._encode_checkpoint(name, value)
+        await self._attempt.call_in_thread(lambda: self._call(request))
+
+    async def aresults(self) -> list[DependencyResult]:
+        """Like `results`, without blocking the event loop."""
+        return await self._attempt.call_in_thread(self.results)
+
+    def _encode_checkpoint(self, name: str, value: Any) -> bytes:
+        return self._attempt.encode("setCheckpoint", "the checkpoint", name=name, **pack(value))
+
+    def _call(self, request: bytes) -> dict[str, Any]:
+        reply = self._attempt.call(request)
+        if "error" not in reply:
+            return reply
+        self.raise_if_stopped()
+        error = QuorateError(reply["error"]["message"], code=reply["error"]["code"])
+        error._is_final = reply["nonRetryable"]
+        raise error

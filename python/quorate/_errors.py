@@ -1,0 +1,86 @@
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+
+
+class NonRetryableError(Exception):
+    """Fails the task at once, even if it has attempts left."""
+
+
+class SkipError(NonRetryableError):
+    """Ends the task as skipped, and also the tasks that need its success."""
+
+    code = "skipped"
+
+    def __init__(self, message: str = "there is nothing to do") -> None:
+        super().__init__(message)
+
+
+class PostponeError(Exception):
+    """Runs the task again after `delay`, without using an attempt.
+
+    `delay` is a text such as "30s", a timedelta, or seconds. With `queue` or `group`, no task of
+    its queue or group starts until then.
+    """
+
+    def __init__(self, delay: str | float | timedelta, *, queue: bool = False, group: bool = False) -> None:
+        super().__init__(delay)
+        self._delay = _describe_delay(delay, queue, group)
+
+
+class RetryAfterError(Exception):
+    """Fails the attempt, and replaces its backoff. The arguments are as for PostponeError."""
+
+    def __init__(
+        self, message: str, delay: str | float | timedelta, *, queue: bool = False, group: bool = False
+    ) -> None:
+        # With both arguments it can be pickled, as for a pool of processes.
+        super().__init__(message, delay)
+        self._delay = _describe_delay(delay, queue, group)
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class StoppedError(BaseException):
+    """The attempt must stop. As with KeyboardInterrupt, `except Exception` does not catch it."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.reason = reason
+
+
+class StopTimeoutError(StoppedError, KeyboardInterrupt):
+    """Raised inside a handler that has ignored a timeout or cancel for its `stopTimeout`.
+
+    psycopg cancels a running query only for a KeyboardInterrupt.
+    """
+
+
+class QuorateError(Exception):
+    """A call of the client or of a context has failed."""
+
+    code: str | None = None
+    """Stable across releases: see docs/reference/errors.md, or task-errors.md for a context."""
+    path: list[str | int] | None = None
+    """The names and list indexes that lead to the field at fault, as the HTTP API spells them."""
+    retry_after: float | None = None
+    """After how many seconds the same call may succeed."""
+    task_id: str | None = None
+    """After a failed submit: the id under which it can be repeated."""
+    _is_final = False
+
+    def __init__(self, *args: object, code: str | None = None) -> None:
+        super().__init__(*args)
+        if code is not None:
+            self.code = code
+
+
+def _describe_delay(delay: str | float | timedelta, queue: bool, group: bool) -> dict[str, Any]:
+    if isinstance(delay, timedelta):
+        delay = delay.total_seconds()
+    elif isinstance(delay, str) and delay.replace(".", "", 1).isdigit():
+        # Such as the value of a Retry-After header.
+        delay = float(delay)
+    return {"delay": delay if isinstance(delay, str) else round(delay * 1000), "queue": queue, "group": group}

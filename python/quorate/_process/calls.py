@@ -1,0 +1,65 @@
+"""Calls a handler inside its middleware. Each function returns the line that ends the attempt."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, ExitStack
+from typing import Any
+
+from .._context import Context
+from .._errors import StoppedError
+from .._registry import registry
+from . import databases
+from .attempt import Attempt
+from .channel import flush_output, pack, unpack
+from .failures import describe_failure
+
+_CO_COROUTINE = 0x80
+
+
+def is_async(name: str) -> bool:
+    function = registry.handlers[name].function
+    # PERF: importing `inspect` would add to the start and the memory of every process.
+    if inspect := sys.modules.get("inspect"):
+        return bool(inspect.iscoroutinefunction(function))
+    return hasattr(function, "__code__") and bool(function.__code__.co_flags & _CO_COROUTINE)
+
+
+def call(attempt: Attempt, run_on_loop: Callable[[Awaitable[Any]], Any]) -> bytes:
+    input, context = unpack(attempt.run), Context(attempt)
+    with databases.around_task(), databases.around_call(), ExitStack() as stack:
+        for each in registry.middleware:
+            stack.enter_context(each.function(input, context))
+        value = registry.handlers[context.handler].function(input, context)
+        # A decorator can hide that a function is `async`.
+        return _encode_result(attempt, run_on_loop(value) if isinstance(value, Awaitable) else value)
+    return _encode_result(attempt, None)
+
+
+async def call_async(attempt: Attempt) -> bytes:
+    input, context = unpack(attempt.run), Context(attempt)
+    async with AsyncExitStack() as stack:
+        stack.enter_context(databases.around_task())
+        for each in registry.middleware:
+            if each.is_async:
+                await stack.enter_async_context(each.function(input, context))
+            else:
+                stack.enter_context(each.function(input, context))
+        return _encode_result(attempt, await registry.handlers[context.handler].function(input, context))
+    return _encode_result(attempt, None)
+
+
+def _encode_result(attempt: Attempt, value: Any) -> bytes:
+    if attempt.channel.is_forked:
+        flush_output()
+        os._exit(0)
+    if attempt.has_noticed_stop and attempt.stop_reason is not None:
+        raise StoppedError(attempt.stop_reason)
+    return attempt.encode("result", "the handler's result", **pack(value))
+
+
+def encode_failure(attempt: Attempt, error: BaseException) -> bytes:
+    qualifies = registry.handlers[attempt.run["handler"]].qualifies_errors
+    return attempt.encode(subject="the handler's error", **describe_failure(error, qualifies))

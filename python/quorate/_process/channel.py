@@ -1,0 +1,98 @@
+"""The lines between a process and its worker."""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import select
+import sys
+import threading
+from collections import deque
+from contextlib import suppress
+from typing import Any
+
+from .._errors import NonRetryableError
+from .._json import BYTES, encode_json
+
+FROM_WORKER, TO_WORKER = 3, 4
+MAX_LINE_BYTES = 8 << 20
+
+Message = dict[str, Any]
+
+
+class Channel:
+    """Any thread may send. Only one at a time may receive."""
+
+    def __init__(self) -> None:
+        self.sending = threading.RLock()
+        self._pid = os.getpid()
+        self._received = bytearray()
+        self._unsent: deque[bytes] = deque()
+        self._is_writing = False
+        for descriptor in (FROM_WORKER, TO_WORKER):
+            os.set_inheritable(descriptor, False)
+
+    @property
+    def is_forked(self) -> bool:
+        return os.getpid() != self._pid
+
+    def check_owner(self) -> None:
+        if self.is_forked:
+            raise RuntimeError("a context works only in the process of its handler, not in a forked one")
+
+    def send(self, line: bytes) -> None:
+        with self.sending:
+            self._unsent.append(line)
+            # A finalizer or signal handler can print while its thread is in the middle of a line.
+            if self._is_writing:
+                return
+            try:
+                self._is_writing = True
+                while self._unsent:
+                    rest = memoryview(self._unsent.popleft())
+                    while rest:
+                        rest = rest[os.write(TO_WORKER, rest) :]
+            finally:
+                self._is_writing = False
+
+    def has_message(self, wait_seconds: float = 0) -> bool:
+        return bool(self._received or select.select([FROM_WORKER], [], [], wait_seconds)[0])
+
+    def receive(self) -> Message | None:
+        """Waits for a message. Returns None if the worker sends no more."""
+        while (end := self._received.find(b"\n")) < 0:
+            chunk = os.read(FROM_WORKER, 1 << 16)
+            if not chunk:
+                return None
+            self._received += chunk
+        message: Message = json.loads(self._received[:end])
+        del self._received[: end + 1]
+        return message
+
+
+def pack(value: Any) -> Message:
+    return (
+        {"bytes": base64.b64encode(bytes(value)).decode()} if isinstance(value, BYTES) else {"value": value}
+    )
+
+
+def unpack(message: Message, default: Any = None) -> Any:
+    return base64.b64decode(message["bytes"]) if "bytes" in message else message.get("value", default)
+
+
+def encode_line(message: Message, subject: str) -> bytes:
+    """Raises a NonRetryableError that names `subject`."""
+    try:
+        line = encode_json(message)
+    except Exception as error:
+        raise NonRetryableError(f"{subject} cannot be written as JSON: {error}") from None
+    if len(line) > MAX_LINE_BYTES:
+        raise NonRetryableError(f"{subject} is too large, with {len(line)} bytes: store it elsewhere")
+    return line + b"\n"
+
+
+def flush_output() -> None:
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(Exception):
+            stream.flush()

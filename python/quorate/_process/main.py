@@ -1,0 +1,60 @@
+from __future__ import annotations
+
+import faulthandler
+import importlib
+import os
+import sys
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from .._registry import registry
+from . import signals
+from .channel import Channel, encode_line, flush_output
+from .failures import PACKAGE_FOLDER
+from .load import load
+
+
+def serve(source: str) -> None:
+    """Workers of later releases call this too, so its name and arguments must stay."""
+    signals.leave_stops_to_worker()
+    channel = Channel()
+    faulthandler.enable()
+    stream: Any
+    for stream in (sys.stdout, sys.stderr):
+        stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+    try:
+        load(source)
+    except BaseException as error:
+        _print_import_error(error)
+        # sys.exit would wait for the threads that the import has started.
+        os._exit(1)
+    flush_output()
+    run = _prepare_runner(channel)
+    limits = {name: each.concurrency for name, each in registry.handlers.items()}
+    ready = {
+        "type": "ready",
+        "handlers": list(limits),
+        "concurrency": {name: limit for name, limit in limits.items() if limit is not None},
+        "slots": registry.process_concurrency,
+    }
+    channel.send(encode_line(ready, "@handler"))
+    run()
+
+
+def _prepare_runner(channel: Channel) -> Callable[[], None]:
+    if registry.process_concurrency == 1:
+        from .serial import SerialRunner
+
+        return SerialRunner(channel).serve
+    from .concurrent import ConcurrentRunner
+
+    return ConcurrentRunner(channel, registry.process_concurrency).serve
+
+
+def _print_import_error(error: BaseException) -> None:
+    trace, hidden = error.__traceback__, (PACKAGE_FOLDER, "<frozen", importlib.__file__)
+    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(hidden):
+        trace = trace.tb_next
+    traceback.print_exception(type(error), error, trace)
+    flush_output()

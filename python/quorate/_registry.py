@@ -1,0 +1,96 @@
+"""What a file declares while it is imported."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, NamedTuple, TypeVar, overload
+
+from ._context import Context
+
+_Handler = TypeVar("_Handler", bound="Callable[[Any, Context], Any]")
+_Middleware = TypeVar("_Middleware", bound="Callable[[Any, Context], Iterator[None] | AsyncIterator[None]]")
+
+MAX_PROCESS_CONCURRENCY = 10_000
+
+
+class Handler(NamedTuple):
+    function: Callable[[Any, Context], Any]
+    concurrency: int | None = None
+    qualifies_errors: bool = False
+    """Whether the names of its exceptions are stored with their modules."""
+
+
+class Middleware(NamedTuple):
+    function: Callable[[Any, Context], Any]
+    """Returns a context manager."""
+    is_async: bool
+
+
+class Registry:
+    def __init__(self) -> None:
+        self.handlers: dict[str, Handler] = {}
+        self.middleware: list[Middleware] = []
+        self.process_concurrency = 1
+        self.is_in_worker = False
+
+    def add(self, name: str, handler: Handler) -> None:
+        # Outside a worker, a test may import a module again.
+        if name in self.handlers and self.is_in_worker:
+            raise ValueError(f"two handlers have the name {name!r}: use @handler(name=...)")
+        self.handlers[name] = handler
+
+
+registry = Registry()
+
+
+@overload
+def handler(function: _Handler, /) -> _Handler: ...
+@overload
+def handler(*, name: str | None = None, concurrency: int | None = None) -> Callable[[_Handler], _Handler]: ...
+def handler(function: Any = None, /, *, name: str | None = None, concurrency: int | None = None) -> Any:
+    """Offers a function of (input, context) to the cluster, by default under its own name.
+
+    The function may be `async`, and returns JSON or bytes. `concurrency` is the most attempts of
+    it that one worker runs at once.
+    """
+
+    def register(function: _Handler) -> _Handler:
+        if not callable(function):
+            raise TypeError('write @handler, or @handler(name="...")')
+        registry.add(name or function.__name__, Handler(function, concurrency))
+        return function
+
+    return register if function is None else register(function)
+
+
+def middleware(function: _Middleware, /) -> _Middleware:
+    """Wraps each attempt in a generator of (input, context). The first one declared is the outermost.
+
+    As with `contextlib.contextmanager`, the handler runs at the only `yield`, which raises the
+    handler's exception. If the generator swallows that, the task succeeds with None. It runs in the
+    handler's thread or asyncio task. It may be `async` if all handlers are.
+    """
+    import inspect
+
+    generator: Any = function
+    if inspect.isasyncgenfunction(generator):
+        registry.middleware.append(Middleware(asynccontextmanager(generator), is_async=True))
+    elif inspect.isgeneratorfunction(generator):
+        registry.middleware.append(Middleware(contextmanager(generator), is_async=False))
+    else:
+        raise TypeError(f"the middleware {function!r} needs a `yield`, at which the handler runs")
+    return function
+
+
+def set_process_concurrency(tasks: int, /) -> None:
+    """Lets each process run this many tasks at once, from 1 to 10,000. Call it during the import.
+
+    Above 1, `async` handlers share one event loop, and the others run in threads. A crash then fails
+    all attempts of the process, and a blocking call in a coroutine stalls all coroutines.
+    """
+    if type(tasks) is not int or not 1 <= tasks <= MAX_PROCESS_CONCURRENCY:
+        raise ValueError(
+            f"expected a whole number of tasks from 1 to {MAX_PROCESS_CONCURRENCY}, got {tasks!r}"
+        )
+    registry.process_concurrency = tasks

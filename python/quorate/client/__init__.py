@@ -1,0 +1,26 @@
+"""A client for the HTTP API: see docs/guides/python-client.md.
+
+client = QuorateClient("127.0.0.1:7101")
+client.run("add", {"a": 1, "b": 2}, timeout="1m")
+"""
+
+from .._errors import QuorateError
+from ._async_client import AsyncQuorateClient
+from ._client import QuorateClient
+from ._options import ScheduleOptions, TaskOptions, TaskRequest, WorkflowOptions, task_request
+from ._tasks import Submitted, Task, TaskFailedError, WaitTimeoutError
+
+__all__ = [
+    "AsyncQuorateClient",
+    "QuorateClient",
+    "QuorateError",
+    "ScheduleOptions",
+    "Submitted",
+    "Task",
+    "TaskFailedError",
+    "TaskOptions",
+    "TaskRequest",
+    "WaitTimeoutError",
+    "WorkflowOptions",
+    "task_request",
+]

@@ -1,0 +1,111 @@
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from .._errors import QuorateError
+from ._client import QuorateClient
+from ._options import TaskOptions
+from ._tasks import Task, find_successor, require_value, wait_timeout_error
+
+if TYPE_CHECKING:
+    from typing_extensions import Concatenate, ParamSpec, Self, Unpack
+
+    _Arguments = ParamSpec("_Arguments")
+_Value = TypeVar("_Value")
+
+
+def _in_thread(
+    method: Callable[Concatenate[QuorateClient, _Arguments], _Value],
+) -> Callable[Concatenate[AsyncQuorateClient, _Arguments], Coroutine[Any, Any, _Value]]:
+    @functools.wraps(method)
+    async def call(
+        self: AsyncQuorateClient, /, *args: _Arguments.args, **kwargs: _Arguments.kwargs
+    ) -> _Value:
+        client, began = self._client, time.monotonic()
+        session = client._session
+
+        def run() -> _Value:
+            # During an outage, the calls in line would otherwise time out one after another.
+            if time.monotonic() - max(began, session.managers.answered_at) >= client._request_timeout:
+                raise QuorateError(
+                    "the call was not sent, because earlier ones got no answer", code="noLeader"
+                )
+            return method(client, *args, **kwargs)
+
+        return await asyncio.wrap_future(session.threads.submit(run))
+
+    return call
+
+
+class AsyncQuorateClient:
+    """QuorateClient for asyncio, with the same arguments and methods. It works in any event loop.
+
+    Up to 16 calls run at once, in threads of its own. Waits take none of them. A call that is
+    cancelled may still be carried out.
+    """
+
+    def __init__(
+        self,
+        managers: str | Sequence[str] | None = None,
+        token: str | None = None,
+        *,
+        request_timeout: float = 30,
+    ) -> None:
+        self._client = QuorateClient(managers, token, request_timeout=request_timeout)
+
+    submit = _in_thread(QuorateClient.submit)
+    get = _in_thread(QuorateClient.get)
+    cancel = _in_thread(QuorateClient.cancel)
+    signal = _in_thread(QuorateClient.signal)
+    submit_workflow = _in_thread(QuorateClient.submit_workflow)
+    get_workflow = _in_thread(QuorateClient.get_workflow)
+    list_workflow_tasks = _in_thread(QuorateClient.list_workflow_tasks)
+    schedule = _in_thread(QuorateClient.schedule)
+    list_schedules = _in_thread(QuorateClient.list_schedules)
+    get_schedule = _in_thread(QuorateClient.get_schedule)
+    pause_schedule = _in_thread(QuorateClient.pause_schedule)
+    resume_schedule = _in_thread(QuorateClient.resume_schedule)
+    run_schedule = _in_thread(QuorateClient.run_schedule)
+    delete_schedule = _in_thread(QuorateClient.delete_schedule)
+
+    async def run(
+        self,
+        handler: str,
+        input: Any = None,
+        *,
+        wait_timeout: float | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Any:
+        """See QuorateClient.run."""
+        id, began = (await self.submit(handler, input, **options)).id, time.monotonic()
+        task = await self._wait(id, wait_timeout, began)
+        while successor := find_successor(task):
+            task = await self._wait(successor, wait_timeout, began)
+        return require_value(task)
+
+    async def wait(self, id: str, timeout: float | None = None) -> Task:
+        """See QuorateClient.wait."""
+        if timeout == 0 and (task := await self.get(id)).is_finished:
+            return task
+        return await self._wait(id, timeout, time.monotonic())
+
+    async def _wait(self, id: str, timeout: float | None, began: float) -> Task:
+        left = None if timeout is None else began + timeout - time.monotonic()
+        try:
+            return await asyncio.wait_for(asyncio.wrap_future(self._client._session.waits.add(id)), left)
+        except asyncio.TimeoutError:
+            raise wait_timeout_error(id, timeout) from None
+
+    async def close(self) -> None:
+        """See QuorateClient.close."""
+        self._client.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

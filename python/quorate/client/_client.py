@@ -1,0 +1,229 @@
+from __future__ import annotations
+
+import concurrent.futures
+import os
+import time
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from .._errors import QuorateError
+from ._connections import to_base_url
+from ._managers import Managers
+from ._options import ScheduleOptions, TaskOptions, TaskRequest, WorkflowOptions, convert, pack, task_request
+from ._tasks import Submitted, Task, find_successor, require_value, to_task, wait_timeout_error
+from ._waits import Waits
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+_MAX_ASYNC_CALLS = 16
+
+
+class _Session:
+    """The sockets, locks and threads of a client. None of them may be used after a fork."""
+
+    def __init__(self, managers: Managers) -> None:
+        self.managers = managers
+        self.waits = Waits(managers)
+        self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_ASYNC_CALLS, "quorate-client")
+
+
+class QuorateClient:
+    """Create one for your program. Threads may share it, and it keeps working after a fork.
+
+    `managers` lists all managers, or has the one URL of their proxy. A string is split at commas.
+    The defaults are QUORATE_MANAGERS, or else 127.0.0.1:7101, and QUORATE_TOKEN. Nothing is connected
+    before the first call.
+
+    Each call is repeated, also at other managers, for up to `request_timeout` seconds. It then raises
+    a QuorateError with the code noLeader, overloaded, or outcomeUnknown if it may have been carried
+    out. docs/reference/errors.md lists the codes of refusals.
+    """
+
+    def __init__(
+        self,
+        managers: str | Sequence[str] | None = None,
+        token: str | None = None,
+        *,
+        request_timeout: float = 30,
+    ) -> None:
+        if managers is None:
+            managers = os.environ.get("QUORATE_MANAGERS") or "127.0.0.1:7101"
+        self._token = (os.environ.get("QUORATE_TOKEN", "") if token is None else token).strip()
+        if not (self._token.isascii() and self._token.isprintable()):
+            raise ValueError("token: expected one line that begins with quorate_")
+        addresses = managers.split(",") if isinstance(managers, str) else managers or [""]
+        self._urls = [to_base_url(each.strip(), self._token) for each in addresses]
+        self._request_timeout = float(request_timeout)
+        self._sessions: dict[int, _Session] = {}
+
+    @property
+    def _session(self) -> _Session:
+        # By the pid, because uWSGI forks without running Python's hooks.
+        pid = os.getpid()
+        return self._sessions.get(pid) or self._sessions.setdefault(
+            pid, _Session(Managers(self._urls, self._token, self._request_timeout))
+        )
+
+    def _call(self, route: str, id: str = "", body: dict[str, Any] | None = None) -> dict[str, Any]:
+        response: dict[str, Any] = self._session.managers.call(route, id, body)
+        return response
+
+    def _list(self, route: str, field: str, id: str = "") -> list[dict[str, Any]]:
+        items, cursor = [], None
+        while True:
+            page = self._session.managers.call(route, id, cursor=cursor)
+            items += page[field]
+            if (cursor := page["cursor"]) is None:
+                return items
+
+    def _submit(self, route: str, body: dict[str, Any]) -> Submitted:
+        id = body.setdefault("id", str(uuid.uuid4()))
+        try:
+            response = self._call(route, body=body)
+        except QuorateError as error:
+            error.task_id = id
+            raise
+        return Submitted(response["id"], response["existing"]) if response else Submitted(id, existing=True)
+
+    def submit(
+        self, handler: str | Mapping[str, Any], input: Any = None, **options: Unpack[TaskOptions]
+    ) -> Submitted:
+        """Submits a task, and returns when the cluster has it on disk.
+
+        `input` is JSON or bytes. In place of a handler's name, give a `run` as the HTTP API spells it,
+        such as {"type": "exec", "argv": ["date"]}. Raises TypeError for an unknown option, and
+        QuorateError: invalidRequest, taskConflict, taskFinished, uniqueConflict, queueFull, stateFull.
+        """
+        return self._submit("submitTask", task_request(handler, input, **options))
+
+    def run(
+        self,
+        handler: str,
+        input: Any = None,
+        *,
+        wait_timeout: float | None = None,
+        **options: Unpack[TaskOptions],
+    ) -> Any:
+        """Submits a task, and returns what its handler has returned.
+
+        Raises TaskFailedError, or WaitTimeoutError after `wait_timeout` seconds. The task continues
+        when its caller stops waiting.
+        """
+        id, began = self.submit(handler, input, **options).id, time.monotonic()
+        task = self._wait(id, wait_timeout, began)
+        while successor := find_successor(task):
+            task = self._wait(successor, wait_timeout, began)
+        return require_value(task)
+
+    def wait(self, id: str, timeout: float | None = None) -> Task:
+        """Returns a task or workflow when it has finished in any way.
+
+        Raises WaitTimeoutError after `timeout` seconds, and QuorateError: taskNotFound.
+        """
+        if timeout == 0 and (task := self.get(id)).is_finished:
+            return task
+        return self._wait(id, timeout, time.monotonic())
+
+    def _wait(self, id: str, timeout: float | None, began: float) -> Task:
+        future = self._session.waits.add(id)
+        try:
+            return future.result(None if timeout is None else began + timeout - time.monotonic())
+        except concurrent.futures.TimeoutError:
+            raise wait_timeout_error(id, timeout) from None
+        finally:
+            future.cancel()
+
+    def get(self, id: str) -> Task:
+        """The task as it is now. Raises QuorateError: taskNotFound."""
+        return to_task(self._call("getTask", id))
+
+    def cancel(self, id: str, reason: str | None = None, *, force: bool = False) -> Task:
+        """Cancels a task or workflow. A running task ends when its code has stopped, or with `force` at once.
+
+        Raises QuorateError: taskNotFound, taskFinished.
+        """
+        return to_task(
+            self._call("cancelTask", id, {"force": force, **({"reason": reason} if reason else {})})
+        )
+
+    def signal(self, id: str, name: str, value: Any = None, *, request_id: str | None = None) -> None:
+        """Sends JSON or bytes to the `waitForSignal` of a handler in TypeScript, once for each `request_id`.
+
+        Raises QuorateError: taskNotFound, taskFinished.
+        """
+        body = {"name": name, "requestId": request_id or str(uuid.uuid4()), **pack("value", value)}
+        self._call("signalTask", id, body)
+
+    def submit_workflow(self, tasks: Sequence[TaskRequest], **options: Unpack[WorkflowOptions]) -> Submitted:
+        """Submits a graph of `task_request`s, whole or not at all. Each needs an `id`, for `depends_on`.
+
+        Raises what `submit` does, and QuorateError: dependencyNotFound.
+        """
+        return self._submit("submitWorkflow", {"tasks": list(tasks), **convert(options, WorkflowOptions)})
+
+    def get_workflow(self, id: str) -> dict[str, Any]:
+        """The WorkflowView of a workflow or array. Raises QuorateError: workflowNotFound."""
+        return self._call("getWorkflow", id)
+
+    def list_workflow_tasks(self, id: str) -> list[dict[str, Any]]:
+        """The members of a workflow or array. Raises QuorateError: workflowNotFound."""
+        return self._list("listWorkflowTasks", "tasks", id)
+
+    def schedule(
+        self,
+        id: str,
+        work: TaskRequest | Sequence[TaskRequest],
+        workflow: WorkflowOptions | None = None,
+        **options: Unpack[ScheduleOptions],
+    ) -> dict[str, Any]:
+        """Creates or changes a schedule, and returns its ScheduleView. A program can call it at each start.
+
+        `work` is a `task_request`, or a list of them for a workflow, whose options are `workflow`.
+        """
+        body = {"id": id, **convert(options, ScheduleOptions)}
+        if isinstance(work, dict) and workflow is None:
+            body["task"] = work
+        elif isinstance(work, (list, tuple)):
+            body["workflow"] = {"tasks": work, **convert(workflow or {}, WorkflowOptions, "workflow")}
+        else:
+            raise TypeError("expected task_request(handler, input), or a list of them for a workflow")
+        return self._call("upsertSchedule", body=body)
+
+    def list_schedules(self) -> list[dict[str, Any]]:
+        """All ScheduleViews, sorted by id."""
+        return self._list("listSchedules", "schedules")
+
+    def get_schedule(self, id: str) -> dict[str, Any]:
+        """The ScheduleView, with the `next` due times. Raises QuorateError: scheduleNotFound."""
+        return self._call("getSchedule", id)
+
+    def pause_schedule(self, id: str) -> dict[str, Any]:
+        """Submits no more tasks at the due times. Raises QuorateError: scheduleNotFound."""
+        return self._call("pauseSchedule", id)
+
+    def resume_schedule(self, id: str) -> dict[str, Any]:
+        """Continues with the next due time. Raises QuorateError: scheduleNotFound."""
+        return self._call("resumeSchedule", id)
+
+    def run_schedule(self, id: str) -> str:
+        """Submits a task now, and returns its id. Raises QuorateError: scheduleNotFound, uniqueConflict."""
+        return str(self._call("triggerSchedule", id, {"runId": os.urandom(6).hex()})["taskId"])
+
+    def delete_schedule(self, id: str) -> None:
+        """Its tasks continue. Raises QuorateError: scheduleNotFound."""
+        self._call("removeSchedule", id)
+
+    def close(self) -> None:
+        """Closes the connections, and fails open waits with shuttingDown. A later call connects again."""
+        if session := self._sessions.pop(os.getpid(), None):
+            session.waits.close()
+            session.managers.connections.close()
+            session.threads.shutdown(wait=False)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

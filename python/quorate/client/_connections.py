@@ -1,0 +1,160 @@
+"""Keep-alive connections to managers, and whom to trust.
+
+A token can end in the fingerprint of its cluster's CA. The client then fetches the CAs over an
+unverified connection, which carries no secret, and trusts only the one with that fingerprint. With
+any other token it trusts the CAs of the system. src/client/trust.ts has the same rules.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import selectors
+import ssl
+import time
+import weakref
+from collections import deque
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPSConnection
+from typing import Any
+from urllib.parse import urlsplit
+
+from .._errors import QuorateError
+
+_CLUSTER_NAME = "manager.quorate.internal"
+_MAX_CA_BYTES = 256 << 10
+_MAX_IDLE_CONNECTIONS = 16
+# Firewalls forget an idle connection without a word, and its next call would wait for a timeout.
+_MAX_IDLE_SECONDS = 30
+
+
+def _find_ca_choice(token: str | None) -> str | None:
+    """A fingerprint, "system", or None for a cluster without TLS."""
+    match = re.fullmatch(r"quorate_\w+_([0-9a-f]{32}|system)", token or "")
+    return match[1] if match else None
+
+
+def to_base_url(address: str, token: str | None) -> str:
+    url = address if "://" in address else f"{'https' if _find_ca_choice(token) else 'http'}://{address}"
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        if parts.scheme in ("http", "https") and (parts.hostname or "").strip(".") and parts.port != 0:
+            return parts.geturl().rstrip("/")
+    raise ValueError(f"managers: expected HOST:PORT, or a URL with http:// or https://, got {address!r}")
+
+
+class _PinnedConnection(HTTPConnection):
+    """Ignores the host name, because the cluster's CA issues server certificates only to managers."""
+
+    default_port = 443
+    context: ssl.SSLContext
+
+    def connect(self) -> None:
+        super().connect()
+        self.sock = self.context.wrap_socket(self.sock, server_hostname=_CLUSTER_NAME)
+        certificate: Any = self.sock.getpeercert()
+        uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
+        if not any(re.fullmatch(r"quorate:[^/]+/manager/[^/]+", each) for each in uris):
+            raise _untrusted("its certificate is not that of a manager")
+
+
+class Connections:
+    """Threads may share it. Each connection serves one call at a time."""
+
+    def __init__(self, urls: list[str], token: str | None) -> None:
+        choice = _find_ca_choice(token)
+        self._fingerprint = None if choice == "system" else choice
+        self._context: ssl.SSLContext | None = None
+        self._idle: dict[str, deque[tuple[HTTPConnection, float]]] = {url: deque() for url in urls}
+        # Closing sends no byte, so a forked child does not disturb the connections of its parent.
+        self.close = weakref.finalize(self, _close_all, list(self._idle.values()))
+
+    def take(self, url: str, connect_seconds: float) -> HTTPConnection:
+        """Raises OSError, HTTPException, or a QuorateError if this address can never work."""
+        with suppress(IndexError):
+            while True:
+                connection, since = self._idle[url].pop()
+                if time.monotonic() - since < _MAX_IDLE_SECONDS and not _was_closed(connection):
+                    return connection
+                connection.close()
+        try:
+            return self._connect(url, connect_seconds)
+        except ssl.SSLCertVerificationError as error:
+            raise _untrusted(f"its certificate is not trusted: {error.verify_message}") from None
+        except ssl.SSLError as error:
+            if error.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
+                raise QuorateError("it has no TLS: write http://", code="wrongScheme") from None
+            raise
+
+    def release(self, url: str, connection: HTTPConnection) -> None:
+        if connection.sock is not None and self.close.alive and len(self._idle[url]) < _MAX_IDLE_CONNECTIONS:
+            self._idle[url].append((connection, time.monotonic()))
+        else:
+            connection.close()
+
+    def _connect(self, url: str, seconds: float) -> HTTPConnection:
+        host = urlsplit(url).netloc
+        if url.startswith("http:"):
+            connection = HTTPConnection(host, timeout=seconds)
+        elif self._fingerprint is None:
+            self._context = self._context or ssl.create_default_context()
+            connection = HTTPSConnection(host, timeout=seconds, context=self._context)
+        else:
+            self._context = self._context or _fetch_ca(url, self._fingerprint, seconds)
+            connection = _PinnedConnection(host, timeout=seconds)
+            connection.context = self._context
+        try:
+            connection.connect()
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+
+def _close_all(lists: list[deque[tuple[HTTPConnection, float]]]) -> None:
+    for idle in lists:
+        with suppress(IndexError):
+            while True:
+                idle.pop()[0].close()
+
+
+def _was_closed(connection: HTTPConnection) -> bool:
+    with selectors.DefaultSelector() as selector:
+        selector.register(connection.sock, selectors.EVENT_READ)
+        return bool(selector.select(0))
+
+
+def _untrusted(detail: str) -> QuorateError:
+    return QuorateError(detail, code="certificateUntrusted")
+
+
+def _create_context(mode: ssl.VerifyMode) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    context.check_hostname = False
+    context.verify_mode = mode
+    return context
+
+
+def _fetch_ca(url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
+    parts, unverified = urlsplit(url), _create_context(ssl.CERT_NONE)
+    with closing(HTTPSConnection(parts.netloc, timeout=seconds, context=unverified)) as connection:
+        connection.request("GET", f"{parts.path}/v1/ca")
+        with connection.getresponse() as response:
+            body = response.read(_MAX_CA_BYTES)
+    if response.status == 401:
+        raise _untrusted("it is a proxy that ends TLS: use a token from quorate tokens create --system-ca")
+    if response.status != 200:
+        raise ConnectionError(f"it did not return the CAs of its cluster (status {response.status})")
+    # An untrusted server can send anything.
+    with suppress(Exception):
+        for certificate in map(ssl.PEM_cert_to_DER_cert, json.loads(body)["certificates"]):
+            if hashlib.sha256(certificate).hexdigest()[:32] == fingerprint:
+                context = _create_context(ssl.CERT_REQUIRED)
+                context.load_verify_locations(cadata=certificate)
+                return context
+    raise _untrusted(
+        f"it does not know the CA that the token names ({fingerprint}): it belongs to another cluster, "
+        "or its cluster has removed that CA, and you need a new token"
+    )

@@ -1,0 +1,200 @@
+"""The options of docs/reference/task-options.md in Python's terms: snake case, and seconds.
+
+The types drive the conversion, and tests/test_openapi.py compares them with the API.
+"""
+
+import base64
+import hashlib
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Literal, NewType, Optional, TypedDict, Union, get_args
+
+from .._errors import QuorateError
+from .._json import BYTES
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Duration = Union[str, float, timedelta]
+"""A text such as "1h30m", seconds, or a timedelta."""
+Instant = Union[str, float, datetime]
+"""ISO 8601 with an offset, seconds since 1970, or a datetime with a time zone."""
+TaskRequest = NewType("TaskRequest", dict[str, Any])
+"""A task as the HTTP API takes it."""
+
+
+class Backoff(TypedDict, total=False):
+    delay: Duration
+    max_delay: Duration
+    jitter: float
+
+
+class Resources(TypedDict, total=False):
+    cpu_millis: int
+    memory_mib: int
+    slots: int
+
+
+class Constraint(TypedDict, total=False):
+    label: str
+    operator: Literal["in", "notIn", "exists", "notExists"]
+    values: Sequence[str]
+
+
+class Volume(TypedDict, total=False):
+    name: str
+    target: str
+    read_only: bool
+    shared: bool
+
+
+class Unique(TypedDict, total=False):
+    key: str
+    ttl: Duration
+    on_conflict: Literal["reject", "ignore", "replace", "coalesce"]
+    max_wait: Duration
+
+
+class Dependency(TypedDict, total=False):
+    id: str
+    on: Literal["succeeded", "succeededOrSkipped", "failed", "ranAndFailed", "finished", "always"]
+    results: bool
+
+
+Array = TypedDict(
+    "Array",
+    {
+        "from": int,
+        "to": int,
+        "inputs": Sequence[Any],
+        "payloads": Sequence[Any],
+        "matrix": Mapping[str, Sequence[Any]],
+        "max_parallel": int,
+    },
+    total=False,
+)
+
+
+class _CommonOptions(TypedDict, total=False):
+    id: str
+    depends_on: Sequence[Union[str, Dependency]]
+    labels: Mapping[str, str]
+    unique: Union[str, Unique]
+    fail_fast: bool
+
+
+class TaskOptions(_CommonOptions, total=False):
+    """docs/reference/task-options.md explains each."""
+
+    queue: str
+    group: str
+    priority: int
+    preemptible: bool
+    max_attempts: int
+    max_lost_attempts: int
+    backoff: Backoff
+    non_retryable_exit_codes: Sequence[int]
+    skip_exit_codes: Sequence[int]
+    allow_failure: bool
+    timeout: Duration
+    stop_timeout: Duration
+    log_retention: Duration
+    resources: Resources
+    constraints: Sequence[Constraint]
+    devices: Mapping[str, int]
+    secrets: Sequence[str]
+    volumes: Sequence[Volume]
+    placement: Literal["auto", "pack", "spread"]
+    run_at: Instant
+    delay: Duration
+    start_deadline: Instant
+    deadline: Instant
+    exclusive: bool
+    lease_duration: Duration
+    headers: Mapping[str, str]
+    array: Array
+
+
+class WorkflowOptions(_CommonOptions, total=False):
+    """docs/guides/workflows.md explains each."""
+
+    parameters: Mapping[str, str]
+
+
+class ScheduleOptions(TypedDict, total=False):
+    """docs/guides/schedules.md explains each. One of `cron`, `every` and `at` is needed."""
+
+    cron: str
+    time_zone: str
+    every: Duration
+    at: Instant
+    start_within: Duration
+    overlap: Literal["allow", "skip", "replace"]
+    catch_up: Literal["latest", "all"]
+
+
+def task_request(
+    handler: Union[str, Mapping[str, Any]], input: Any = None, **options: "Unpack[TaskOptions]"
+) -> TaskRequest:
+    """Describes a task for a workflow or a schedule. The arguments are those of `submit`."""
+    if isinstance(handler, str):
+        run = {"type": "handler", "name": handler, **pack("input", input)}
+    elif isinstance(handler, Mapping) and input is None:
+        run = dict(handler)
+    else:
+        raise TypeError(f"expected the name of a handler, or a `run` without an input; got {handler!r}")
+    return TaskRequest({"run": run, **convert(options, TaskOptions)})
+
+
+def pack(field: str, value: Any) -> dict[str, Any]:
+    if not isinstance(value, BYTES):
+        return {field: value}
+    plain = bytes(value)
+    data, sha256 = (base64.b64encode(each).decode() for each in (plain, hashlib.sha256(plain).digest()))
+    payload = {"type": "bytes", "encoding": "identity", "length": len(plain), "sha256": sha256, "data": data}
+    return {"payload": payload}
+
+
+def to_api_name(name: str) -> str:
+    first, *rest = name.split("_")
+    return first + "".join("MiB" if word == "mib" else word.title() for word in rest)
+
+
+def find_fields(kind: Any) -> Optional[dict[str, Any]]:
+    """The fields of the TypedDict inside a type, if it has one."""
+    if hasattr(kind, "__total__"):
+        return dict(kind.__annotations__)
+    return next(filter(None, map(find_fields, get_args(kind))), None)
+
+
+def convert(value: Any, kind: Any, name: str = "") -> Any:
+    """Returns an option of the type `kind` as the API takes it. The managers check the values."""
+    if kind in (Duration, Instant):
+        return _convert_time(value, kind, name)
+    fields = find_fields(kind)
+    if fields is not None and isinstance(value, (list, tuple)):
+        return [convert(each, kind, name) for each in value]
+    if not isinstance(value, Mapping):
+        return value
+    if fields is None:
+        return dict(value)
+    for key in value.keys() - fields.keys():
+        raise TypeError(f"{name or 'this call'} has no option {key!r}, only {', '.join(fields)}")
+    return {
+        to_api_name(key): convert(each, fields[key], key) for key, each in value.items() if each is not None
+    }
+
+
+def _convert_time(value: Any, kind: Any, name: str) -> Union[str, int]:
+    if isinstance(value, str):
+        return value
+    if kind == Duration and isinstance(value, timedelta):
+        value = value.total_seconds()
+    elif kind == Instant and isinstance(value, datetime) and value.utcoffset() is not None:
+        value = value.timestamp()
+    if isinstance(value, (int, float)) and abs(value) < float("inf"):
+        return round(value * 1000)
+    expected = "a timedelta" if kind == Duration else "a datetime with a time zone"
+    raise QuorateError(
+        f"{name}: expected {expected}, seconds or a text, got {value!r}", code="invalidRequest"
+    )

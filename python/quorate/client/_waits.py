@@ -1,0 +1,197 @@
+"""Waits for any number of tasks, with a bounded number of threads and connections.
+
+The leader keeps a set of this client's waits (`POST /v1/waits`). Each wait has a key, and a future.
+
+  the poller   keeps one long poll open, which returns finished tasks. The next poll removes them
+  the adder    sends the waits that begin while that poll is open
+  readers      poll single tasks in turn, if the managers are those of 0.5.0 or refuse a wait
+
+A new leader does not know the set, so all waits are sent again. Each thread ends when it has no work.
+"""
+
+from __future__ import annotations
+
+import copy
+import itertools
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
+from typing import Any
+
+from .._errors import QuorateError
+from ._managers import Managers, to_error
+from ._tasks import Task, to_task
+
+# Short, because a frozen manager is noticed only after the end of a poll.
+_POLL_SECONDS = 3.0
+_MAX_KEYS_PER_REQUEST = 1000
+_MAX_READERS = 16
+_MIN_READ_SECONDS, _MAX_READ_SECONDS = 0.02, 1.0
+_OLD_MANAGERS_SECONDS = 60
+_MAX_ID_CHARS = 1024
+
+
+def _start(target: Callable[[], None]) -> None:
+    threading.Thread(target=target, name="quorate-waits", daemon=True).start()
+
+
+def _take(keys: deque[int]) -> list[int]:
+    return [keys.popleft() for _ in range(min(len(keys), _MAX_KEYS_PER_REQUEST))]
+
+
+class Waits:
+    def __init__(self, managers: Managers) -> None:
+        self._managers = managers
+        self._lock = threading.RLock()
+        self._keys = itertools.count()
+        self._open: dict[int, tuple[str, Future[Task]]] = {}
+        self._shared: set[int] = set()
+        """The open waits that belong in the leader's set. The others are for the readers."""
+        self._set: str | None = None
+        self._to_add: deque[int] = deque()
+        self._to_remove: deque[int] = deque()
+        self._to_read: deque[int] = deque()
+        self._has_poller = self._has_adder = False
+        self._readers = 0
+        self._old_managers_until = 0.0
+
+    def add(self, id: str) -> Future[Task]:
+        """The future gets the finished task. Cancel it to end the wait."""
+        # The managers would refuse the whole request, with the waits of other callers.
+        if not isinstance(id, str) or not 0 < len(id) <= _MAX_ID_CHARS:
+            raise QuorateError(f"expected the id of a task, got {id!r}", code="invalidRequest")
+        future: Future[Task] = Future()
+        with self._lock:
+            key = next(self._keys)
+            self._open[key] = id, future
+            future.add_done_callback(lambda _: self._forget(key))
+            if time.monotonic() < self._old_managers_until:
+                self._read_alone(key)
+                return future
+            self._shared.add(key)
+            self._to_add.append(key)
+            if self._has_poller:
+                self._start_adder()
+            else:
+                _start(self._poll)
+                self._has_poller = True
+        return future
+
+    def close(self) -> None:
+        with self._lock:
+            for key in list(self._open):
+                self._settle(key, QuorateError("the client was closed", code="shuttingDown"))
+
+    def _forget(self, key: int) -> None:
+        with self._lock:
+            _, future = self._open.pop(key)
+            if key in self._shared and future.cancelled():
+                self._to_remove.append(key)
+            self._shared.discard(key)
+
+    def _settle(self, key: int, outcome: Task | Exception) -> None:
+        # Its caller may have cancelled it.
+        with suppress(KeyError, InvalidStateError):
+            _, future = self._open[key]
+            if isinstance(outcome, Task):
+                future.set_result(outcome)
+            else:
+                future.set_exception(outcome)
+
+    def _take_request(self) -> dict[str, Any]:
+        add = [
+            {"key": key, "taskId": self._open[key][0]} for key in _take(self._to_add) if key in self._shared
+        ]
+        return {"add": add} if self._set is None else {"add": add, "set": self._set}
+
+    def _poll(self) -> None:
+        while True:
+            with self._lock:
+                if not self._shared:
+                    self._to_add.clear()
+                    self._has_poller = False
+                    return
+                request = {**self._take_request(), "remove": _take(self._to_remove)}
+                self._start_adder()
+            try:
+                response = self._managers.call("pollWaits", body=request, wait=_POLL_SECONDS)
+                with self._lock:
+                    self._set = response["set"]
+                    self._on_results(response["results"])
+            except Exception as error:
+                with self._lock:
+                    self._on_poll_error(error)
+
+    def _on_results(self, results: list[dict[str, Any]]) -> None:
+        for each in results:
+            self._to_remove.appendleft(key := each["key"])
+            if "task" in each:
+                self._settle(key, to_task(each["task"]))
+            elif each["error"]["code"] != "overloaded":
+                self._settle(key, to_error(each["error"]))
+            elif key in self._shared:
+                self._read_alone(key)
+
+    def _on_poll_error(self, error: Exception) -> None:
+        code = error.code if isinstance(error, QuorateError) else None
+        if code == "routeNotFound":
+            self._old_managers_until = time.monotonic() + _OLD_MANAGERS_SECONDS
+            for key in sorted(self._shared):
+                self._read_alone(key)
+        elif code != "waitSetNotFound":
+            for key in list(self._shared):
+                self._settle(key, copy.copy(error))
+        self._set, self._to_add, self._to_remove = None, deque(self._shared), deque()
+
+    def _start_adder(self) -> None:
+        if self._to_add and self._set is not None and not self._has_adder:
+            _start(self._send_added)
+            self._has_adder = True
+
+    def _send_added(self) -> None:
+        while True:
+            with self._lock:
+                if not self._to_add or self._set is None:
+                    self._has_adder = False
+                    return
+                request = self._take_request()
+            try:
+                results = self._managers.call("pollWaits", body=request)["results"]
+                with self._lock:
+                    self._on_results(results)
+            except Exception:
+                with self._lock:
+                    # The next poll sends them, and handles the error. A newer set has them already.
+                    if self._set == request["set"]:
+                        self._to_add.extend(each["key"] for each in request["add"])
+                        self._has_adder = False
+                        return
+
+    def _read_alone(self, key: int) -> None:
+        self._shared.discard(key)
+        self._to_read.append(key)
+        if self._readers < _MAX_READERS:
+            _start(self._read)
+            self._readers += 1
+
+    def _read(self) -> None:
+        while True:
+            with self._lock:
+                if not self._to_read:
+                    self._readers -= 1
+                    return
+                if (key := self._to_read.popleft()) not in self._open:
+                    continue
+                id, _ = self._open[key]
+                turns = 1 + len(self._to_read) / _MAX_READERS
+            try:
+                wait = max(_MIN_READ_SECONDS, _MAX_READ_SECONDS / turns)
+                if (task := to_task(self._managers.call("getTask", id, wait=wait))).is_finished:
+                    self._settle(key, task)
+                else:
+                    self._to_read.append(key)
+            except Exception as error:
+                self._settle(key, error)

@@ -1,0 +1,39 @@
+"""Finds the project's tasks. A name from the cluster is only looked up, and never imported."""
+
+from __future__ import annotations
+
+import sys
+from importlib import import_module
+from typing import Any
+
+from django.conf import settings
+from django.tasks import Task
+from django.utils.module_loading import autodiscover_modules
+
+_known: dict[str, Any] = {}
+
+
+def import_project() -> None:
+    """Imports `tasks` of each app, and the views with whatever they enqueue."""
+    autodiscover_modules("tasks")
+    if isinstance(urls := getattr(settings, "ROOT_URLCONF", None), str):
+        import_module(urls)
+
+
+def list_tasks() -> dict[str, Any]:
+    """The tasks of all imported modules, by path."""
+    for module in list(sys.modules.values()):
+        # `getattr` and `isinstance` would evaluate lazy modules and objects.
+        if issubclass(type(module), type(sys)):
+            for value in list(object.__getattribute__(module, "__dict__").values()):
+                if issubclass(type(value), Task):
+                    _known.setdefault(value.module_path, value)
+    return _known
+
+
+def find_task(path: str) -> Any:
+    """None if the project has no such task."""
+    if path not in _known and path not in list_tasks():
+        import_project()
+        list_tasks()
+    return _known.get(path)

@@ -1,0 +1,114 @@
+"""Runs Django's tasks in a worker."""
+
+from __future__ import annotations
+
+import inspect
+import socket
+import traceback
+from typing import Any
+
+from django.tasks import TaskContext, TaskResultStatus, task_backends
+from django.tasks.base import TaskError
+from django.tasks.signals import task_finished, task_started
+from django.utils import timezone
+from django.utils.json import normalize_json
+
+from .._context import Context
+from .._errors import NonRetryableError, PostponeError
+from .._process.failures import qualify
+from .._registry import Handler, registry
+from ._backend import QuorateBackend
+from ._discovery import import_project, list_tasks
+from ._results import BACKEND_HEADER, PRIORITY_HEADER, changed, create_result, parse_arguments, to_datetime
+
+
+def register_tasks(discovers: bool) -> None:
+    """Includes the tasks of other backends, which `using(backend=...)` can send here."""
+    backends = {each.alias: type(each) for each in task_backends.all() if isinstance(each, QuorateBackend)}
+    if not backends:
+        return
+    if discovers:
+        import_project()
+    for path, task in list_tasks().items():
+        runner = _Runner(task, backends)
+        function = runner.run_async if inspect.iscoroutinefunction(task.func) else runner.run
+        registry.add(path, Handler(function, qualifies_errors=True))
+
+
+class _Runner:
+    """Sends Django's signals around each attempt. An error of a receiver must not repeat finished work."""
+
+    def __init__(self, task: Any, backends: dict[str, type[QuorateBackend]]) -> None:
+        self._task = task
+        self._backends = backends
+
+    def run(self, input: Any, context: Context) -> Any:
+        result = self._begin(input, context)
+        sender = self._backends[result.backend]
+        task_started.send_robust(sender, task_result=result)
+        try:
+            result = _succeed(result, _call(result))
+        except Exception as error:
+            task_finished.send_robust(sender, task_result=_fail(result, error, context))
+            raise
+        task_finished.send_robust(sender, task_result=result)
+        return result.return_value
+
+    async def run_async(self, input: Any, context: Context) -> Any:
+        result = self._begin(input, context)
+        sender = self._backends[result.backend]
+        await task_started.asend_robust(sender, task_result=result)
+        try:
+            result = _succeed(result, await _call(result))
+        except Exception as error:
+            await task_finished.asend_robust(sender, task_result=_fail(result, error, context))
+            raise
+        # The work is done, so a stop that comes now must not cancel it.
+        context._attempt.on_stop = lambda: None
+        await task_finished.asend_robust(sender, task_result=result)
+        return result.return_value
+
+    def _begin(self, input: Any, context: Context) -> Any:
+        if (arguments := parse_arguments(input)) is None:
+            raise NonRetryableError(f'the input of {context.handler} must be {{"args": [], "kwargs": {{}}}}')
+        alias = context.headers.get(BACKEND_HEADER, self._task.backend)
+        task = changed(
+            self._task,
+            backend=alias if alias in self._backends else next(iter(self._backends)),
+            queue_name=context.queue,
+            priority=int(context.headers.get(PRIORITY_HEADER, self._task.priority)),
+        )
+        now = timezone.now()
+        return changed(
+            create_result(task, context.task_id, *arguments),
+            status=TaskResultStatus.RUNNING,
+            enqueued_at=to_datetime(context.submitted_at),
+            started_at=now,
+            last_attempted_at=now,
+            # Django counts attempts by this list. Only `refresh` knows the earlier nodes.
+            worker_ids=[socket.gethostname()] * context.attempt,
+        )
+
+
+def _call(result: Any) -> Any:
+    first = [TaskContext(task_result=result)] if result.task.takes_context else []
+    return result.task.func(*first, *result.args, **result.kwargs)
+
+
+def _succeed(result: Any, value: Any) -> Any:
+    try:
+        value = normalize_json(value)
+    except (TypeError, ValueError) as error:
+        raise NonRetryableError(f"the task's result cannot be written as JSON: {error}") from None
+    return changed(
+        result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value
+    )
+
+
+def _fail(result: Any, error: Exception, context: Context) -> Any:
+    if isinstance(error, PostponeError):
+        return changed(result, status=TaskResultStatus.READY)
+    errors = [TaskError(exception_class_path=qualify(type(error)), traceback=traceback.format_exc())]
+    if isinstance(error, NonRetryableError) or context.attempt >= context.max_attempts:
+        return changed(result, status=TaskResultStatus.FAILED, finished_at=timezone.now(), errors=errors)
+    return changed(result, status=TaskResultStatus.READY, errors=errors)

@@ -1,0 +1,129 @@
+"""Django's view of a task."""
+
+from __future__ import annotations
+
+import builtins
+import copy
+from datetime import datetime, timezone
+from typing import Any
+
+from django.conf import settings
+from django.tasks import TaskResult, TaskResultStatus
+from django.tasks.base import TaskError
+
+from ..client import Task
+
+BACKEND_HEADER = "django-backend"
+PRIORITY_HEADER = "django-priority"
+
+_STATUSES = {
+    "pending": TaskResultStatus.READY,
+    "assigned": TaskResultStatus.READY,
+    "running": TaskResultStatus.RUNNING,
+    "succeeded": TaskResultStatus.SUCCESSFUL,
+    "failed": TaskResultStatus.FAILED,
+    "cancelled": TaskResultStatus.FAILED,
+}
+_FAILED_OUTCOMES = ("failed", "timedOut", "lost")
+
+
+def to_datetime(milliseconds: float | None) -> datetime | None:
+    zone = timezone.utc if settings.USE_TZ else None
+    return datetime.fromtimestamp(milliseconds / 1000, zone) if milliseconds else None
+
+
+def changed(frozen: Any, **fields: Any) -> Any:
+    """A copy without Django's checks: an operator or a schedule may have chosen any queue or priority."""
+    result = copy.copy(frozen)
+    for name, value in fields.items():
+        object.__setattr__(result, name, value)
+    return result
+
+
+def parse_arguments(input: Any) -> tuple[list[Any], dict[str, Any]] | None:
+    """None if the input has another form. A schedule may leave either part out, or both."""
+    parts = {} if input is None else input
+    if not isinstance(parts, dict) or not parts.keys() <= {"args", "kwargs"}:
+        return None
+    args, kwargs = parts.get("args", []), parts.get("kwargs", {})
+    return (args, kwargs) if isinstance(args, list) and isinstance(kwargs, dict) else None
+
+
+def create_result(task: Any, id: str, args: Any, kwargs: Any) -> Any:
+    return TaskResult(
+        task=task,
+        id=id,
+        status=TaskResultStatus.READY,
+        enqueued_at=None,
+        started_at=None,
+        finished_at=None,
+        last_attempted_at=None,
+        args=args,
+        kwargs=kwargs,
+        backend=task.backend,
+        errors=[],
+        worker_ids=[],
+    )
+
+
+def to_result(definition: Any, alias: str, stored: Task) -> Any:
+    view = stored.fields
+    task = changed(
+        definition,
+        backend=alias,
+        queue_name=view["queue"],
+        priority=view["priority"],
+        run_after=to_datetime(view["runAt"]),
+    )
+    # A quick attempt ends before its start is reported.
+    attempts = [
+        each
+        for each in view["attempts"]
+        if each["startedAt"] or each["outcome"] in ("succeeded", *_FAILED_OUTCOMES)
+    ]
+    starts = [to_datetime(each["startedAt"] or each["assignedAt"]) for each in attempts] or [None]
+    return changed(
+        create_result(task, stored.id, *(parse_arguments(view["run"].get("input")) or ([], {}))),
+        status=_STATUSES[stored.state],
+        enqueued_at=to_datetime(view["submittedAt"]),
+        started_at=starts[0],
+        last_attempted_at=starts[-1],
+        finished_at=to_datetime(view["finishedAt"]),
+        worker_ids=[each["nodeId"] for each in attempts],
+        errors=_list_errors(stored),
+        _return_value=stored.value,
+    )
+
+
+def _list_errors(stored: Task) -> list[Any]:
+    view = stored.fields
+    has_failed = stored.state in ("failed", "cancelled")
+    errors = [
+        _to_error(each["errors"], each["reason"] or each["outcome"])
+        for each in view["attempts"]
+        # The error that has ended the task is in its result.
+        if each["outcome"] in _FAILED_OUTCOMES
+        and not (has_failed and each is view["attempts"][-1] and each["finishedAt"] == view["finishedAt"])
+    ]
+    if has_failed:
+        errors.append(_to_error((view["result"] or {}).get("errors", []), stored.error or stored.state))
+    return errors
+
+
+def _to_error(chain: list[dict[str, Any]], reason: str) -> Any:
+    path = chain[0]["name"] if chain else ""
+    if hasattr(builtins, path):
+        path = f"builtins.{path}"
+    elif "." not in path:
+        # A timeout, a crash or a cancel has no exception.
+        path = "quorate.client.TaskFailedError"
+    text = "\nThe above exception led to the following one:\n\n".join(map(_format_error, reversed(chain)))
+    return TaskError(exception_class_path=path, traceback=text or reason)
+
+
+def _format_error(error: dict[str, Any]) -> str:
+    frames = "".join(
+        '  File "{file}", line {line}, in {functionName}\n'.format(**each)
+        for each in reversed(error.get("frames", []))
+    )
+    return f"Traceback (most recent call last):\n{frames}{error['name']}: {error['message']}\n"

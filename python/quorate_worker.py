@@ -1,0 +1,63 @@
+"""The program that a worker starts. It chooses the package `quorate`, which does the rest.
+
+The worker writes this file and its own copy of the package into a temporary folder. An installed
+package wins, so that handlers run the code that the application was tested with. A process that
+`multiprocessing` spawns runs this file again, under another name, and makes the same choice.
+"""
+
+import importlib.machinery
+import importlib.util
+import os
+import re
+import sys
+
+OLDEST_VERSION = (0, 6)
+FOLDER = os.path.dirname(os.path.realpath(__file__))
+
+
+def find_package(folders):
+    """The spec and (major, minor) of the first package. The quorate.py of 0.5.0 has no version."""
+    specs = [importlib.machinery.PathFinder.find_spec("quorate", [each]) for each in folders]
+    for spec in specs:
+        if spec is not None and spec.origin is not None and spec.submodule_search_locations:
+            source = spec.loader.get_source("quorate") or ""
+            version = re.search(r"^__version__ = .(\d+)\.(\d+)", source, re.MULTILINE)
+            if version:
+                return spec, tuple(map(int, version.groups()))
+    return None, None
+
+
+def choose_package():
+    others = [each for each in sys.path if os.path.realpath(each) != FOLDER]
+    sys.path[:] = [FOLDER, *others]
+    installed, version = find_package(others)
+    if installed is None:
+        return
+    _, own = find_package([FOLDER])
+    if not OLDEST_VERSION <= version <= own:
+        sys.exit(
+            "the package quorate {}.{} in {} does not fit this worker, which takes {}.{} to {}.{}: "
+            "install the wheel in dist/python of the worker's npm package, or upgrade the worker".format(
+                *version, os.path.dirname(installed.origin), *OLDEST_VERSION, *own
+            )
+        )
+    os.rename(os.path.join(FOLDER, "quorate"), os.path.join(FOLDER, "unused-quorate"))
+    importlib.invalidate_caches()
+
+
+def import_package():
+    """A plain import could find a copied quorate.py first."""
+    spec, _ = find_package(sys.path)
+    sys.modules["quorate"] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(sys.modules["quorate"])
+
+
+if __name__ == "__main__":
+    if sys.version_info < (3, 9):  # noqa: UP036
+        sys.exit(f"handlers need Python 3.9 or newer, and {sys.executable} is older")
+    choose_package()
+    import_package()
+    del sys.argv[0]
+    importlib.import_module("quorate._process.main").serve(sys.argv[0])
+elif "quorate" not in sys.modules:
+    import_package()

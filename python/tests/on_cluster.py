@@ -1,0 +1,117 @@
+"""The client against three managers with TLS, which test/e2e/python-package.test.ts starts."""
+
+import asyncio
+import json
+import os
+import signal
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+from quorate.client import (
+    AsyncQuorateClient,
+    QuorateClient,
+    QuorateError,
+    TaskFailedError,
+    WaitTimeoutError,
+    task_request,
+)
+
+PIDS = json.loads(os.environ["MANAGER_PIDS"])
+client = QuorateClient()
+
+
+class Calls(unittest.TestCase):
+    def assert_code(self, code, call, *args, **options):
+        with self.assertRaises((QuorateError, TaskFailedError)) as caught:
+            call(*args, **options)
+        self.assertEqual(caught.exception.code, code, caught.exception)
+
+    def test_values(self):
+        for value in None, b"", b"\xff" * 100_000, {"é": [2**63 + 1, "x" * 100_000]}:
+            self.assertEqual(client.run("echo", value, timeout=60, resources={"memory_mib": 1}), value)
+
+    def test_errors(self):
+        self.assert_code("own", client.run, "fail", max_attempts=1)
+        self.assert_code("taskNotFound", client.wait, "absent")
+        self.assert_code("invalidRequest", client.wait, "not an id")
+        self.assert_code("invalidRequest", client.submit, "echo", priority=5000)
+        self.assert_code("bodyTooLarge", client.submit, "echo", "x" * (33 << 20))
+        self.assert_code("permissionDenied", client.submit, {"type": "exec", "argv": ["true"]})
+
+    def test_only_the_ca_of_the_token_is_trusted(self):
+        for ending in "0" * 32, "system":
+            other = QuorateClient(token=os.environ["QUORATE_TOKEN"][:-32] + ending)
+            self.assert_code("certificateUntrusted", other.get, "a")
+
+    def test_wait_signal_and_cancel(self):
+        first, second = (client.submit("approve").id for _ in range(2))
+        self.assertRaises(WaitTimeoutError, client.wait, first, 0.05)
+        client.signal(first, "go", b"yes")
+        self.assertEqual(client.wait(first).value, b"yes")
+        self.assertEqual(client.wait(first, 0).state, "succeeded")
+        for _ in range(2):
+            client.cancel(second, "not needed", force=True)
+        self.assertEqual(client.wait(second).state, "cancelled")
+
+    def test_workflows_and_schedules(self):
+        tasks = [task_request("echo", 1, id="a"), task_request("echo", 2, id="b", depends_on=[{"id": "a"}])]
+        client.schedule("s", tasks, {"fail_fast": True}, every=timedelta(days=1))
+        for id in client.submit_workflow(tasks).id, client.run_schedule("s"):
+            self.assertEqual(client.wait(id).state, "succeeded")
+            self.assertEqual(client.get_workflow(id)["size"], 2)
+            self.assertEqual(
+                [client.get(each["id"]).value for each in client.list_workflow_tasks(id)], [1, 2]
+            )
+        self.assertEqual(
+            [client.pause_schedule("s")["paused"], client.resume_schedule("s")["paused"]], [True, False]
+        )
+        self.assertEqual([each["every"] for each in client.list_schedules()], [86_400_000])
+        client.delete_schedule("s")
+        self.assert_code("scheduleNotFound", client.get_schedule, "s")
+
+    def test_fork_during_a_wait(self):
+        id = client.submit("approve").id
+        with ThreadPoolExecutor() as threads:
+            waiting = threads.submit(client.wait, id)
+            client.run("echo")
+            pid, is_right = os.fork(), False
+            try:
+                is_right = all(client.run("echo", [pid, n], wait_timeout=60) == [pid, n] for n in range(10))
+            finally:
+                if pid == 0:
+                    os._exit(not is_right)
+                client.signal(id, "go", 1)
+            self.assertEqual([is_right, os.waitpid(pid, 0)[1], waiting.result().value], [True, 0, 1])
+
+    def test_many_waits_take_two_threads(self):
+        async def main():
+            async with AsyncQuorateClient() as other:
+                id = (await other.submit("approve")).id
+                before = threading.active_count()
+                waits = asyncio.gather(*(other.wait(id) for _ in range(1100)))
+                with self.assertRaises(WaitTimeoutError):
+                    await other.wait(id, 0.2)
+                self.assertLessEqual(threading.active_count(), before + 3)
+                self.assertEqual(await other.run("echo", 1), 1)
+                await other.signal(id, "go", 2)
+                self.assertEqual({each.value for each in await waits}, {2})
+
+        asyncio.run(main())
+
+
+class Failover(unittest.TestCase):
+    """The client begins at the leader. The caller checks that the label has 120 tasks."""
+
+    def test_a_freeze_and_a_kill(self):
+        def run(n):
+            if n == 20:
+                os.kill(PIDS[0], signal.SIGSTOP)
+            if n == 80:
+                os.kill(PIDS[0], signal.SIGCONT)
+                os.kill(PIDS[1], signal.SIGKILL)
+            return client.run("echo", n, labels={"test": "failover"})
+
+        with ThreadPoolExecutor(8) as threads:
+            self.assertEqual(list(threads.map(run, range(120))), list(range(120)))

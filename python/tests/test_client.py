@@ -1,0 +1,113 @@
+"""The client against scripted servers, for responses that a real cluster gives only by chance."""
+
+import json
+import pickle
+import threading
+import unittest
+from datetime import datetime, timedelta, timezone
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+from quorate.client import QuorateClient, QuorateError, task_request
+
+ACCEPTED = 200, {"id": "t", "existing": False}
+LOST = None
+FINISHED = {"id": "t", "state": "succeeded", "result": {"value": 7}}
+
+
+def problem(status, code, **more):
+    return status, {"code": code, "detail": code, **more}
+
+
+class ClientTests(unittest.TestCase):
+    def serve(self, *responses, window_ms=60_000):
+        """Returns an address, and the bodies that it has received. The last response is repeated."""
+        bodies = []
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self):
+                response = 200, {"retryWindowMs": window_ms}
+                if self.path != "/v1/leader":
+                    bodies.append(
+                        json.loads(self.rfile.read(int(self.headers["content-length"] or 0)) or "0")
+                    )
+                    response = responses[min(len(bodies), len(responses)) - 1]
+                if response is not LOST:
+                    self.send_response_only(response[0])
+                    self.end_headers()
+                    self.wfile.write(json.dumps(response[1]).encode())
+
+            do_POST = do_GET
+
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        return f"127.0.0.1:{server.server_port}", bodies
+
+    def refusal(self, address, input=None, **options):
+        with self.assertRaises(QuorateError) as caught:
+            QuorateClient(address, "", **options).submit("a", input)
+        return pickle.loads(pickle.dumps(caught.exception))
+
+    def test_a_submit_is_repeated_under_one_id_behind_a_proxy(self):
+        address, bodies = self.serve(LOST, (502, "html"), problem(429, "overloaded"), (404, ""), ACCEPTED)
+        QuorateClient(address, "").submit("a")
+        self.assertEqual(bodies, [bodies[0]] * 5)
+        self.assertIn("id", bodies[0])
+
+    def test_a_request_that_node_has_not_parsed_is_repeated(self):
+        paused = problem(400, "invalidRequest", detail="this is not a valid HTTP/1.1 request")
+        self.assertEqual(QuorateClient(self.serve(paused, ACCEPTED)[0], "").submit("a").id, "t")
+
+    def test_later_calls_stay_with_the_next_manager(self):
+        (first, lost), (second, accepted) = self.serve(LOST), self.serve(ACCEPTED)
+        client = QuorateClient([first, second], "")
+        for _ in range(3):
+            client.submit("a")
+        self.assertEqual([len(lost), len(accepted)], [1, 3])
+
+    def test_a_finished_task_is_no_error_only_after_a_lost_response(self):
+        finished = problem(409, "taskFinished")
+        self.assertTrue(QuorateClient(self.serve(LOST, finished)[0], "").submit("a").existing)
+        self.assertEqual(self.refusal(self.serve(problem(503, "noLeader"), finished)[0]).code, "taskFinished")
+
+    def test_no_submit_is_repeated_after_the_retry_window(self):
+        address, bodies = self.serve(LOST, ACCEPTED, window_ms=0)
+        error = self.refusal(address)
+        self.assertEqual([error.code, error.task_id], ["outcomeUnknown", *(each["id"] for each in bodies)])
+
+    def test_errors(self):
+        error = self.refusal(self.serve(problem(429, "queueFull", retryAfterMs=1500, path=["queue"]))[0])
+        self.assertEqual([error.code, error.retry_after, error.path], ["queueFull", 1.5, ["queue"]])
+        self.assertEqual(self.refusal(self.serve((413, ""))[0]).code, "bodyTooLarge")
+        self.assertEqual(self.refusal(self.serve((404, ""))[0]).code, "routeNotFound")
+        self.assertEqual(self.refusal(self.serve(LOST)[0], request_timeout=0.3).code, "outcomeUnknown")
+        self.assertEqual(self.refusal("127.0.0.1:1", request_timeout=0.01).code, "noLeader")
+        self.assertIn("input.a[1] is NaN", str(self.refusal("127.0.0.1:1", {"a": [1, float("nan")]})))
+
+    def test_a_wait_falls_back_to_its_own_poll(self):
+        refused = 200, {"set": "s", "results": [{"key": 0, "error": {"code": "overloaded"}}]}
+        for first in problem(404, "routeNotFound"), refused:
+            address, _ = self.serve(first, (200, {"id": "t", "state": "running"}), (200, FINISHED))
+            self.assertEqual(QuorateClient(address, "").wait("t", 60).value, 7)
+
+    def test_options_are_converted_and_data_is_not(self):
+        request = task_request(
+            "a",
+            {"max_delay": 1},
+            backoff={"max_delay": timedelta(minutes=1), "delay": 1.5},
+            run_at=datetime.fromtimestamp(2, timezone.utc),
+            volumes=[{"name": "v", "read_only": True}],
+            labels={"user_id": "1"},
+            timeout=None,
+        )
+        expected = {
+            "run": {"type": "handler", "name": "a", "input": {"max_delay": 1}},
+            "backoff": {"maxDelay": 60_000, "delay": 1500},
+            "runAt": 2000,
+            "volumes": [{"name": "v", "readOnly": True}],
+            "labels": {"user_id": "1"},
+        }
+        self.assertEqual(request, expected)
+        self.assertRaisesRegex(TypeError, "no option 'countdown'", task_request, "a", countdown=1)
+        self.assertRaisesRegex(QuorateError, "time zone", task_request, "a", run_at=datetime.now())

@@ -1,0 +1,89 @@
+/**
+ * Writes a wheel of pure Python, without Python: a ZIP file (PKWARE's APPNOTE.TXT, 4.3) with the
+ * metadata of PEP 427. The same files always give the same bytes, so a lock file can pin its hash.
+ */
+import { createHash } from 'node:crypto';
+import { crc32 } from 'node:zlib';
+
+/** Texts by their paths. */
+type Files = Readonly<Record<string, string>>;
+
+const TAG = 'py3-none-any';
+const ZIP_VERSION = 20;
+const MADE_ON_UNIX = 3 << 8;
+const JANUARY_1_1980 = 0x21;
+const FILE_MODE = 0o100644;
+
+export function createWheel(
+  version: string,
+  sources: Files,
+  license: string,
+): { readonly name: string; readonly bytes: Buffer } {
+  if (!sources['quorate/__init__.py']?.includes(`__version__ = "${version}"`))
+    throw new Error(`python/quorate/__init__.py must have the version of package.json, ${version}`);
+  const info = `quorate-${version}.dist-info`;
+  const files = {
+    ...sources,
+    [`${info}/LICENSE`]: license,
+    [`${info}/METADATA`]: formatHeaders({
+      'Metadata-Version': '2.1',
+      Name: 'quorate',
+      Version: version,
+      Summary: 'Handlers, a client and a Django backend for Quorate',
+      License: 'MIT',
+      'Requires-Python': '>=3.9',
+    }),
+    [`${info}/WHEEL`]: formatHeaders({
+      'Wheel-Version': '1.0',
+      Generator: 'quorate',
+      'Root-Is-Purelib': 'true',
+      Tag: TAG,
+    }),
+  };
+  const record = Object.entries(files).map(
+    ([path, text]) =>
+      `${path},sha256=${createHash('sha256').update(text).digest('base64url')},${Buffer.byteLength(text)}\n`,
+  );
+  return {
+    name: `quorate-${version}-${TAG}.whl`,
+    bytes: zip({ ...files, [`${info}/RECORD`]: `${record.join('')}${info}/RECORD,,\n` }),
+  };
+}
+
+const formatHeaders = (headers: Record<string, string>): string =>
+  Object.entries(headers)
+    .map(([name, value]) => `${name}: ${value}\n`)
+    .join('');
+
+const littleEndian =
+  (size: number) =>
+  (...values: number[]): Buffer => {
+    const bytes = Buffer.alloc(size * values.length);
+    for (const [index, value] of values.entries()) bytes.writeUIntLE(value, size * index, size);
+    return bytes;
+  };
+const [u16, u32] = [littleEndian(2), littleEndian(4)];
+
+/** Without compression, whose output differs between releases of zlib. */
+function zip(files: Files): Buffer {
+  const [entries, directory]: [Buffer[], Buffer[]] = [[], []];
+  let offset = 0;
+  for (const [path, text] of Object.entries(files)) {
+    const [name, data] = [Buffer.from(path), Buffer.from(text)];
+    const header = Buffer.concat([
+      // No flags, no compression, and midnight.
+      u16(ZIP_VERSION, 0, 0, 0, JANUARY_1_1980),
+      u32(crc32(data), data.length, data.length),
+      u16(name.length, 0),
+    ]);
+    const entry = Buffer.concat([u32(0x04034b50), header, name, data]);
+    entries.push(entry);
+    directory.push(u32(0x02014b50), u16(MADE_ON_UNIX | ZIP_VERSION), header);
+    // No comment, the first disk, and no attributes but the mode.
+    directory.push(u16(0, 0, 0, 0, FILE_MODE), u32(offset), name);
+    offset += entry.length;
+  }
+  const [list, count] = [Buffer.concat(directory), entries.length];
+  const end = [u32(0x06054b50), u16(0, 0, count, count), u32(list.length, offset), u16(0)];
+  return Buffer.concat([...entries, list, ...end]);
+}

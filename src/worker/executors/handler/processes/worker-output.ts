@@ -1,0 +1,40 @@
+import type { OutputStream } from '../../exec/launcher.js';
+import { MaskedStream, SecretMask } from '../../mask.js';
+
+const STREAMS = ['stdout', 'stderr'] as const;
+
+/**
+ * The output of a process that belongs to no task. It is masked for every secret that the process
+ * has received, because a thread or a cached client can print one long after its task.
+ */
+export class WorkerOutput {
+  readonly #onText: (stream: OutputStream, text: string) => void;
+  /** By value, because a secret can change under its name. */
+  readonly #secrets = new Set<string>();
+  readonly #streams = { stdout: new MaskedStream([]), stderr: new MaskedStream([]) };
+
+  constructor(onText: (stream: OutputStream, text: string) => void) {
+    this.#onText = onText;
+  }
+
+  addSecrets(secrets: Readonly<Record<string, string>>): void {
+    const { size } = this.#secrets;
+    for (const value of Object.values(secrets)) this.#secrets.add(value);
+    if (this.#secrets.size === size) return;
+    const mask = new SecretMask(Object.fromEntries([...this.#secrets].entries()));
+    for (const stream of STREAMS) {
+      const held = this.#streams[stream].end();
+      this.#streams[stream] = mask.stream();
+      this.write(stream, held);
+    }
+  }
+
+  write(stream: OutputStream, chunk: Uint8Array): void {
+    this.#onText(stream, Buffer.from(this.#streams[stream].write(chunk)).toString());
+  }
+
+  end(): void {
+    for (const stream of STREAMS)
+      this.#onText(stream, Buffer.from(this.#streams[stream].end()).toString());
+  }
+}

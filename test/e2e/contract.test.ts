@@ -22,7 +22,7 @@ class Subject {
   readonly executor: (typeof EXECUTORS)[number];
   readonly client: TestCluster['client'];
   /** The expected output of all attempts, by task. */
-  readonly logs = new Map<string, string>();
+  readonly logs = new Map<string, string | RegExp>();
   readonly #t: Test;
   readonly #local: TestCluster['local'];
   readonly #folder: string;
@@ -197,6 +197,7 @@ const ENDINGS: Record<string, (s: Subject, t: Test) => Promise<void>> = {
       s.go(id);
     }
     await s.expect(id, 'cancelled: cancelled', 'begun');
+    if (s.executor === 'python') s.logs.set(id, /^begun\nCurrent thread .* in behave\n/s);
   },
   async 'it is cancelled by force'(s) {
     const id = await s.begin('cleansUp');
@@ -291,7 +292,7 @@ t.test('how attempts end', { timeout: 0 }, async (t) => {
         t.comment(name);
         await run(subject, t);
       }
-      for (const [id, log] of subject.logs) t.equal(await subject.readLog(id), log, `log of ${id}`);
+      for (const [id, log] of subject.logs) t.match(await subject.readLog(id), log, `log of ${id}`);
       t.ok((await subject.stopWorker()).clean);
       if (engine !== null) t.equal(engine.docker('ps', '-aq'), '', 'no container is left');
     });

@@ -71,7 +71,9 @@ export function loseTasks(
     const isPoison = cause === 'restarted' && wasQuarantined && !isExcused;
     // The node is empty now. During a backoff, other jobs would fill it, and outlast the quarantine.
     const delayMs =
-      excusesFirstCrash && isCrash && suspects.has(task) && !wasQuarantined ? 0 : null;
+      excusesFirstCrash && cause === 'restarted' && suspects.has(task) && !wasQuarantined
+        ? 0
+        : null;
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison, delayMs);
   }

@@ -7,8 +7,8 @@ export const SDK: readonly Mutant[] = [
     'gave-up-and-succeeded',
     'a handler that returns because of its signal counts as succeeded',
     'src/worker/executors/handler/handler.ts',
-    ' && !this.#noticedStop',
-    '',
+    ' && !this.#noticedStop);',
+    ');',
     CONTRACT,
   ),
   mutant(

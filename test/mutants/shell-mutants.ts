@@ -405,8 +405,8 @@ const manager: readonly Mutant[] = [
     'silence-is-guilt',
     'a task is stopped as poisonous after another worker took its node',
     'src/cluster/commands/quarantine.ts',
-    "cause === 'restarted'",
-    'true',
+    "isPoison = cause === 'restarted'",
+    'isPoison = true',
     unit('takeovers of its node by another worker never make a task poisonous'),
   ),
   mutant(

@@ -55,12 +55,15 @@ async function finish(t: Test, deployment: Deployment): Promise<void> {
   if (number === getNewestVersion(VERSIONS)) return t.comment('the cluster version stays');
 
   const useVersion2 = () => client.submit('echo', null, { preemptible: true });
+  const useVersion3 = () => client.secrets.set('shop', { API_KEY: 'new in version 3' });
+  if (number < 3) await t.rejects(useVersion3(), { code: 'upgradeUnfinished' });
   const before = await client.cluster.getSettings();
   if (number === 1) await t.rejects(useVersion2(), { code: 'upgradeUnfinished' });
   t.match(await run('m1', 'status'), /^upgrade .* can come back until /m);
   await run('m1', 'upgrade', 'finish');
   t.match(await client.cluster.get(), { clusterVersion: { number: getNewestVersion(VERSIONS) } });
   await useVersion2();
+  await useVersion3();
   const { stateBytes } = await client.cluster.getSettings();
   if (number === 1)
     t.ok(

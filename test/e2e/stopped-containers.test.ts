@@ -1,4 +1,5 @@
 /** A worker adopts containers that have had their stop signal. Nothing pauses the reaper here. */
+import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../src/model/model.js';
@@ -10,8 +11,7 @@ import type { RunningAttempt } from '../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t from '../exact-tap.js';
-import { temporary, waitFor } from './cluster.js';
-import { execFileSync } from 'node:child_process';
+import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 const REAPER = new URL('../../src/worker/executors/docker/reaper.js', import.meta.url);
@@ -88,4 +88,49 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
       ]);
       await second.executor.close(() => false);
     });
+
+  await t.test(
+    'a killed worker returns during the grace of its reaper',
+    { timeout: 0 },
+    async (t) => {
+      const source = temporary(t);
+      const cluster = await TestCluster.start(t, {
+        managers: 1,
+        managerArgs: ['--lease', '2m'],
+        workers: ['w1'],
+        workerArgs: ['--docker-host', engine.socket, '--allow-mount', source],
+      });
+      const { client, local } = cluster;
+      await client.submit({
+        id: 'job',
+        backoff: { delay: 0 },
+        run: {
+          type: 'container',
+          image: IMAGE,
+          network: 'none',
+          cwd: '/in',
+          mounts: [{ source, target: '/in' }],
+          command: ['sh', '-c', `[ -e told ] && echo complete && exit; ${SCRIPTS.handles}`],
+        },
+      });
+      await waitFor('the job', () => existsSync(join(source, 'handles')));
+      await cluster.killWorker('w1');
+      // The worker loads its code now, and continues at the signal. If it still misses the 5 s of
+      // grace, the job is killed, and must run again all the same.
+      const handlers = join(source, 'late.mjs');
+      writeFileSync(
+        handlers,
+        `import { existsSync } from 'node:fs';
+      import { setTimeout } from 'node:timers/promises';
+      while (!existsSync('${source}/told')) await setTimeout(50);
+      export default { unused() {} };`,
+      );
+      await local.startWorker('w1', ['--handlers', handlers]).ready;
+      writeFileSync(join(source, 'go'), '');
+      t.match(await client.waitFor('job', { timeout: WAIT_MS }), {
+        result: { output: /^complete/ },
+        attempts: [{ outcome: /released|lost/ }, { outcome: 'succeeded' }],
+      });
+    },
+  );
 });

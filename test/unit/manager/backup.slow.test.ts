@@ -126,6 +126,7 @@ t.test(
     const picture = (name: string) => ({
       meta: HEAD.meta,
       get: () => undefined,
+      scan: () => from([]),
       async *chunks() {
         try {
           for (;;) yield randomBytes(60_000);
@@ -225,6 +226,7 @@ t.test(
         openSnapshot: async () => ({
           meta: HEAD.meta,
           get: () => undefined,
+          scan: () => from([]),
           chunks: () => from([Buffer.from('x')]),
           close: async () => {},
         }),

@@ -32,10 +32,10 @@ import { type Storage, StorageError } from './storage.js';
 import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
 import { createBatches } from './level-batch.js';
 import { pinAddon } from './addon.js';
+import { type Compactable, Compactor } from './compactor.js';
 
 // At once, because a deployment may replace the addon's file before a database is opened.
 pinAddon();
-import { type Compactable, Compactor } from './compactor.js';
 
 export interface LevelStorageOptions extends EngineOptions {
   /** Created if missing; otherwise it must be empty or belong to this server. */
@@ -348,6 +348,8 @@ class LevelDevice implements Device {
     return unmarkDamaged(this.#directory);
   }
 
+  // `level` copies the values at once, unless it is opening. A device gets an open database, and
+  // must never reopen it.
   readonly batch = createBatches((operations, sync) => {
     let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
     const deleted = operations.filter(({ type }) => type === 'del');

@@ -13,7 +13,7 @@ const IDS = Array.from({ length: COUNT }, (_, index) => taskId(`t${index}`));
 const N = nodeId('n');
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
-/** One replica holds all its texts. The other is restarted, and holds none. */
+/** One replica holds all its texts. The other is restarted before each batch, and holds none. */
 function open(version = NEWEST_VERSION.number) {
   const replicas = [new Replica(), new Replica()] as const;
   const [live, restarted] = replicas;
@@ -35,11 +35,11 @@ function open(version = NEWEST_VERSION.number) {
     },
     /** Applies batches until `count` is 0, and returns how much each has lowered it. */
     drain(count: (state: Replica['state']) => number, first: Command[] = []): number[] {
-      restarted.take();
-      restarted.durable();
-      restarted.state = restarted.restore();
       const steps: number[] = [];
       for (let left = count(live.state); left > 0 && steps.length < 10; left = count(live.state)) {
+        restarted.take();
+        restarted.durable();
+        restarted.state = restarted.restore();
         apply(5000, first.splice(0));
         assert.equal(count(restarted.state), count(live.state), 'the replicas agree');
         steps.push(left - count(live.state));

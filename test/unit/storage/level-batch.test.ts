@@ -1,3 +1,7 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Level } from 'level';
 import t from '../../exact-tap.js';
 import { createBatches } from '../../../storage/level-batch.js';
 
@@ -35,3 +39,27 @@ t.test(
     }
   },
 );
+
+t.test('level has copied the values when `batch` returns, from the end of `open`', async (t) => {
+  const path = mkdtempSync(join(tmpdir(), 'quorate-batch-'));
+  t.teardown(() => rmSync(path, { recursive: true }));
+  for (const round of ['created', 'reopened']) {
+    const database = new Level<Buffer, Buffer>(path, {
+      keyEncoding: 'buffer',
+      valueEncoding: 'buffer',
+    });
+    const begin = createBatches((operations, sync) => database.batch(operations, { sync }));
+    const write = (value: Buffer, index: number): Promise<void> => {
+      const batch = begin();
+      batch.put(value, value);
+      return batch.write(index === 0);
+    };
+    const values = Array.from({ length: 50 }, (_, index) => Buffer.from(`${index} ${round}`));
+    await database.open();
+    await Promise.all(values.map(write));
+    t.same(await database.getMany(values), values, round);
+    const closed = database.close();
+    await t.rejects(write(Buffer.from('late'), 0), { code: 'LEVEL_DATABASE_NOT_OPEN' });
+    await closed;
+  }
+});

@@ -65,7 +65,7 @@ _FIRST_TRY_SECONDS = 2.0
 _MIN_BYTES_PER_SECOND = 250_000
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.025, 1.0
 _USABLE_WINDOW_SHARE = 0.9
-# A busy Node.js can refuse a valid request after a large response: findings/node-https-parser-paused.sh.
+# A manager of 0.5.0 can refuse a valid request after a large response: findings/node-https-parser-paused.sh.
 _PARSER_PAUSED = "this is not a valid HTTP/1.1 request"
 # The application may have seeded the global generator.
 _random = random.SystemRandom()

@@ -80,8 +80,21 @@ export class Connections {
   }
 
   onRequest(request: IncomingMessage, response: ServerResponse): void {
-    if (this.#unused.size > 0) this.#unused.delete(request.socket);
-    this.#lastResponses.set(request.socket, response);
+    const { socket } = request;
+    if (this.#unused.size > 0) this.#unused.delete(socket);
+    if (socket.writableNeedDrain) this.#keepReading(socket);
+    this.#lastResponses.set(socket, response);
+  }
+
+  /**
+   * Node.js takes a request for pipelined if it has not yet noticed that the last response is sent,
+   * and pauses its parser until `drain`. TLS still delivers the records that it has read, so a valid
+   * body fails (findings/node-https-parser-paused.sh). Further requests are held back as usual,
+   * because this one's response does not have the socket yet.
+   */
+  #keepReading(socket: Socket): void {
+    const last = this.#lastResponses.get(socket);
+    if (last?.socket === socket && last.writableEnded) socket.emit('drain');
   }
 
   get open(): number {

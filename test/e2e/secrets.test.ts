@@ -84,7 +84,13 @@ t.test('no request can name the secret of an application', async (t) => {
 });
 
 t.test('the error of a mistake does not repeat the value', async (t) => {
-  for (const line of ['shop TOKEN 314159', 'shop TOKEN=314159', 'shop TOKEN'])
+  writeFileSync(at('latin1'), 'TOKEN=314159\xe9', 'latin1');
+  for (const line of [
+    `shop --from ${at('latin1')}`,
+    'shop TOKEN 314159',
+    'shop TOKEN=314159',
+    'shop TOKEN',
+  ])
     t.match(await quorate(`secrets set ${line}`), { code: 2, stderr: /^(?!.*314159)/s });
   for (const values of ['{"A":314159}', '"314159"', '{"A":x314159}', '{"A":"314159\\u0000"}']) {
     const response = await cluster.fetch(`${managers[0]}/v1/secrets`, {
@@ -117,10 +123,13 @@ t.test('the prompt hides what is typed', { skip }, async (t) => {
 t.test('a restore has the values only if it asks with the key', async (t) => {
   t.match(await quorate('status'), { stdout: /Backups omit the values of secrets/ });
   t.match(await quorate(`backup ${at('omitted')}`), { stderr: /not contain the values/ });
+  t.match(await quorate(`backup inspect ${at('omitted')}`), { stdout: /lacks the values/ });
   const key = `--recovery-key-file ${at('key')}`;
   await quorate(`backup key ${key}`);
   t.same((await client.secrets.set('shop', { TOKEN: 'another' })).warnings, []);
-  await quorate(`backup ${at('sealed')}`);
+  t.match(JSON.parse((await quorate(`backup --json ${at('sealed')}`)).stdout), {
+    keepsSecrets: true,
+  });
   const restore = (line: string) =>
     quorate(`restore --json --data-dir ${temporary(t)} ${at(line)}`);
   for (const [line, missing] of [

@@ -174,12 +174,26 @@ export const formatBackup = (header: BackupHeader, bytes: number): string =>
     `Cluster ${header.clusterId}, timeline ${header.timeline}, as of revision ${header.meta.index}.`,
     `Made ${formatTime(header.createdAt)} by manager ${header.createdBy} (Quorate ${header.version}); ${formatSize(bytes)}, complete.`,
     `It holds ${formatTaskCounts(header)}.`,
+    ...(header.secrets === null
+      ? ['It lacks the values of secrets: the cluster had no recovery key.']
+      : []),
   ].join('\n');
 
 const toJson = (
   file: string,
   bytes: number,
-  { clusterId, timeline, meta, createdAt, createdBy, version, tasks, tls, cas }: BackupHeader,
+  {
+    clusterId,
+    timeline,
+    meta,
+    createdAt,
+    createdBy,
+    version,
+    tasks,
+    tls,
+    cas,
+    secrets,
+  }: BackupHeader,
 ): object => ({
   file,
   bytes,
@@ -192,4 +206,5 @@ const toJson = (
   tasks,
   /** Whether workers can continue after a restore. Otherwise each must join again. */
   keepsWorkers: !tls || cas !== null,
+  ...(secrets !== undefined && { keepsSecrets: secrets !== null }),
 });

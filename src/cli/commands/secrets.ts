@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { readFileSync } from 'node:fs';
 import type { Command } from 'commander';
 import { APPLICATION_PATTERN } from '../../model/application.js';
@@ -94,7 +95,10 @@ async function set(
 
 function readEnvFile(path: string): Record<string, string> {
   try {
-    const values = parseEnvFile(readFileSync(path === '-' ? 0 : path, 'utf8'), process.env);
+    const bytes = readFileSync(path === '-' ? 0 : path);
+    // Nobody could see later that a character was replaced.
+    if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
+    const values = parseEnvFile(bytes.toString(), process.env);
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
     return values;
   } catch (error) {

@@ -109,11 +109,18 @@ function createTrimmer(state: ClusterState, application: string): (secret: Secre
   };
 }
 
-/** Called when the rollout or the removal of a service has ended. */
+/**
+ * Called when a rollout has ended, for the secrets of that service. A removal drops nothing: the
+ * volumes stay, and their data may need the value that has served.
+ */
 export function dropUnusedValues(state: ClusterState, { application = '', versions }: Service) {
   if (versions.every(({ secrets }) => secrets === undefined)) return;
   for (const secret of state.secrets.listOf(application).map(createTrimmer(state, application)))
-    if (secret !== state.secrets.byId.get(secret.id)) state.secrets.put(secret);
+    if (
+      secret !== state.secrets.byId.get(secret.id) &&
+      versions.some(({ secrets }) => secrets?.[secret.id] !== undefined)
+    )
+      state.secrets.put(secret);
 }
 
 function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'reverted'): void {

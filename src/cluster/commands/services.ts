@@ -470,7 +470,7 @@ export function reconcileService(
     if (service.applicationNodeId !== undefined) state.queues.observer?.applicationMoved();
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
-  if (change.isDone) dropUnusedValues(state, service);
+  if (change.isDone && !service.isRemoving) dropUnusedValues(state, service);
   if (change.hasHoldAction && services.byId.has(id)) {
     takeHoldAction(context, services.byId.get(id) as Service);
     const createId = () => findFreeId(context, `${id}:preflight`);

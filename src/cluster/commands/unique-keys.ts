@@ -12,6 +12,7 @@
  *              waits for it
  *
  * - A rival of another kind or handler is always a conflict.
+ * - So is replacing one that uses secrets of an application, from outside (`mayReplace`).
  * - No input is overwritten. Every submit has its own id, so a late repeat brings back no old
  *   input.
  * - A successor inherits the backoff, or a stream of submits would flood a failing service.
@@ -33,12 +34,13 @@ import {
   type TaskSpec,
 } from '../../model/model.js';
 import { findOutOfScope } from '../../model/scope.js';
+import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import type { ClusterTime } from '../../model/time.js';
 import { workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { changeTask, findEnded } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
-import { scopedKey } from '../state/unique-keys.js';
+import { replacesOthers, scopedKey } from '../state/unique-keys.js';
 import { withOptions } from '../../model/spec.js';
 import { addTask, cancel, type CarriedOver } from './tasks.js';
 
@@ -74,9 +76,23 @@ export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
   const task = tasks.get(uniqueKeys.getWaiter(key) ?? holderId) as TaskEntry;
   const isAlike =
     isLike(task.options.kind, handlerOf(task.run)) &&
-    [task, tasks.get(holderId) as TaskEntry].every((each) => isAlikeWorkflow(spec, each));
+    [task, tasks.get(holderId) as TaskEntry].every(
+      (each) => isAlikeWorkflow(spec, each) && mayReplace(spec, each),
+    );
   const { id: taskId, status, submitted } = task;
   return { taskId, state: status.state, revision: submitted.revision, task, holderId, isAlike };
+}
+
+/**
+ * Cancelling a task with secrets needs the right to deploy its application. A task has no caller
+ * here, so it must show that right: it has such secrets too, or is a run of the same schedule.
+ */
+function mayReplace(spec: TaskSpec, other: TaskSpec): boolean {
+  const [owner] = listSecretIds(other.options).map(toSecretOwner);
+  if (owner === undefined || !replacesOthers(spec.own.unique as Unique)) return true;
+  if (listSecretIds(spec.options).map(toSecretOwner).includes(owner)) return true;
+  const { application, scheduleId } = spec.options;
+  return application === owner && scheduleId === other.options.scheduleId;
 }
 
 /** Two arrays must run the same. The tasks of two graphs may differ, if the caller may change both. */

@@ -208,6 +208,34 @@ t.test('only a removal deletes a secret, and not while it is in use', async (t) 
   t.equal(await secret(), undefined);
 });
 
+t.test('removing an application keeps the value that has served', async (t) => {
+  const { c, set, apply, settle, secret } = await open();
+  await settle(apply());
+  for (const value of ['wrong', 'wrong again']) await set(value);
+  await apply({ name: 'shop' }, { prune: 'true' });
+  await c.elapse(1000);
+  t.match(await secret(), { storedVersions: [1, 2, 3], usedBy: [] });
+  await set('other', 'B');
+  await settle(apply(toFile({ env: { X: '${secrets.B}' } }, { secrets: ['B'] })));
+  t.match(await secret(), { storedVersions: [1, 2, 3] }, 'and so does an unrelated rollout');
+});
+
+t.test('a unique key does not let others cancel a run with a secret', async (t) => {
+  const { c, apply } = await open();
+  const { run } = JOB.task;
+  const trigger = async (task: { run: typeof run }) => {
+    const job = { every: '1d', overlap: 'replace', task } as const;
+    await apply({ name: 'shop', secrets: ['A'], schedules: { job } });
+    await c.call('triggerSchedule', named('shop.job'));
+  };
+  await trigger(JOB.task);
+  const unique = { key: 'schedule:shop.job', onConflict: 'replace' } as const;
+  const body = { run, unique, labels: { schedule: 'shop.job' } };
+  await t.rejects(c.call('submitTask', { body }, callerOf('submit')), { code: 'uniqueConflict' });
+  await t.resolves(trigger(JOB.task), 'its next run replaces it');
+  await t.resolves(trigger({ run }), 'also without the secret');
+});
+
 t.test('what uses a secret needs execute for the whole application', async (t) => {
   const { c, apply } = await open();
   const file = { name: 'shop', secrets: ['A'], schedules: { job: JOB } };

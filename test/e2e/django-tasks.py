@@ -3,6 +3,7 @@
 import asyncio
 import os
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import sentry_sdk
@@ -59,6 +60,17 @@ async def checkpoints(input, context):
     return [await context.aget_checkpoint(name) for name in "ab"] + await context.aresults()
 
 
+@handler
+async def sessions(input, context):
+    def find_session():
+        [[pid]] = query.call("SELECT pg_backend_pid()")
+        connection.close_at = 0  # As with CONN_MAX_AGE = 0.
+        return pid
+
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    return [await asyncio.to_thread(find_session) for _ in range(2)]
+
+
 def finish(result):
     default_task_backend.client.wait(result.id, 60)
     result.refresh()
@@ -107,6 +119,14 @@ class Checks(unittest.TestCase):
             self.assertEqual({self.client.wait(id).error for id in ids}, {None})
             others = "pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
             self.assertGreater(len(query.call(f"SELECT pg_terminate_backend(pid, 60000) FROM {others}")), 2)
+
+    @unittest.skipIf("CONCURRENCY" in os.environ, "tasks in one process share their threads")
+    def test_a_thread_keeps_its_connection_until_the_task_ends(self):
+        first, second = self.client.run("sessions")
+        self.assertEqual(first, second)
+        deadline = timezone.now() + timedelta(minutes=1)
+        while query.call(f"SELECT 1 FROM pg_stat_activity WHERE pid = {first}"):
+            self.assertLess(timezone.now(), deadline)
 
     @unittest.skipIf("CONCURRENCY" in os.environ, "only a task with its own process is interrupted")
     def test_stop_ends_the_query(self):

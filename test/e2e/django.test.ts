@@ -98,6 +98,6 @@ TASKS["default"]["OPTIONS"]["tasks"]["shop.tasks.find"] = {"max_attempts": 2, "b
       const nodes = await cluster.client.nodes.list();
       t.equal(nodes.find(({ id }) => id === `n${slots}`)?.capacity.slots, slots);
       const script = 'import django, unittest; django.setup(); unittest.main("shop.tasks")';
-      t.match(await run(`python -c '${script}' 2>&1`), /Ran 7 tests.*OK/s);
+      t.match(await run(`python -c '${script}' 2>&1`), /Ran 8 tests.*OK/s);
     });
 });

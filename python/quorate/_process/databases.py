@@ -1,9 +1,10 @@
 """Closes Django's old connections around each task, as Django does around each request.
 
-Each thread has its own connections, and only that thread may close them. A task uses those of
+Each thread has its own connections. A task uses those of
 
-  its own thread, or that of `asyncio.to_thread`   `around_call`
-  asgiref's one thread, for the async ORM          `around_task`
+  its own thread                            `around_call`
+  the threads of `asyncio.to_thread`        `around_thread_call`, and then `close_kept`
+  asgiref's one thread, for the async ORM   `around_task`
 
 All tasks of a process share asgiref's thread. While another one runs, which may be reading from a
 cursor, only broken connections are closed there. That thread works in order, so nobody waits for it.
@@ -19,18 +20,26 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from .._registry import registry
+
 _PID = os.getpid()
 _lock = threading.Lock()
 _running_tasks = 0
+_kept: dict[threading.Thread, list[Any]] = {}
+"""The connections of idle threads that have worked for the only task of this process."""
 
 
-def _close(*, if_old: bool, if_broken: bool) -> None:
+def _list_connections() -> list[Any]:
     connections: Any = getattr(sys.modules.get("django.db"), "connections", None)
     # Django caches `settings` with the first use. A forked child would end its parent's sessions.
     if connections is None or "settings" not in vars(connections) or os.getpid() != _PID:
-        return
+        return []
     only_used = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
-    for each in connections.all(**only_used):
+    return list(connections.all(**only_used))
+
+
+def _close(connections: list[Any] | None = None, *, if_old: bool, if_broken: bool) -> None:
+    for each in connections or _list_connections():
         try:
             if if_old:
                 each.queries_log.clear()
@@ -56,6 +65,34 @@ def around_call() -> Iterator[None]:
         yield
     finally:
         _close(if_old=True, if_broken=False)
+
+
+@contextmanager
+def around_thread_call() -> Iterator[None]:
+    """A task that has the process to itself can use a cursor or lock in several calls."""
+    thread = threading.current_thread()
+    with _lock:
+        is_kept = _kept.pop(thread, None) is not None
+    if not is_kept:
+        _close(if_old=True, if_broken=True)
+    try:
+        yield
+    finally:
+        with _lock:
+            if is_kept := registry.process_concurrency == 1 and _running_tasks > 0:
+                _kept[thread] = _list_connections()
+        if not is_kept:
+            _close(if_old=True, if_broken=False)
+
+
+def close_kept() -> None:
+    """Django refuses this while an event loop runs in the calling thread."""
+    with _lock:
+        while _kept:
+            for each in _kept.popitem()[1]:
+                each.inc_thread_sharing()
+                _close([each], if_old=True, if_broken=False)
+                each.dec_thread_sharing()
 
 
 @contextmanager

@@ -19,13 +19,16 @@ class _TaskExecutor(ThreadPoolExecutor):
 
     delegate: Executor | None = None
 
+    def delegate_to(self, executor: Executor) -> None:
+        self.delegate = executor
+
     def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         attempt = current_attempt.get()
 
         def call() -> Any:
             token = current_attempt.set(attempt)
             try:
-                with databases.around_call():
+                with databases.around_thread_call():
                     return function(*args, **kwargs)
             finally:
                 current_attempt.reset(token)
@@ -51,6 +54,9 @@ def open_loop(max_threads: int | None = None) -> asyncio.AbstractEventLoop:
     if getattr(chosen, "_thread_name_prefix", None) != "asyncio":
         executor.delegate = chosen
     loop.set_default_executor(executor)
+    # A handler may choose an executor later, and a stop must wait for those threads too.
+    with suppress(AttributeError):
+        loop.__dict__["set_default_executor"] = executor.delegate_to
     return loop
 
 

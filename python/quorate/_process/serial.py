@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._errors import StopTimeoutError
 from .._registry import registry
-from . import calls, signals
+from . import calls, databases, signals
 from .attempt import Attempt
 from .channel import FROM_WORKER, Channel, Message, flush_output
 
@@ -133,6 +133,7 @@ class SerialRunner:
                 raise
             outcome = calls.encode_failure(attempt, error)
         self._attempt = None
+        databases.close_kept()
         flush_output()
         attempt.end(outcome)
 

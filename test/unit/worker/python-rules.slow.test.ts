@@ -86,6 +86,20 @@ finally: open(__file__ + ".seen", "w"); time.sleep(600)`);
   t.equal((await attempt.done).state, 'timedOut');
 });
 
+t.test('a stop waits for the threads of an executor that the handler has set', NEEDS, async (t) => {
+  const { attempt, untilProgress } = await open(t).start(`import asyncio, concurrent.futures
+loop = asyncio.get_running_loop()
+loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(1, "own"))
+def work():
+  context.progress(0); context.wait_for_stop()
+  for _ in range(20): asyncio.run_coroutine_threadsafe(asyncio.sleep(0), loop).result()
+  context.log(sys.modules["threading"].current_thread().name)
+await asyncio.to_thread(work)`);
+  await untilProgress();
+  attempt.stop('timeout', 5000);
+  t.equal((await attempt.done).result.output, 'own_0\n');
+});
+
 t.test('the event loop runs between tasks', NEEDS, async (t) => {
   const { value, lines } = open(t);
   const pid = await value(`import asyncio; await asyncio.sleep(0)

@@ -19,6 +19,7 @@ const SECRETS_TEST = 'dist/test/e2e/secrets.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
 const TUTORIAL_TEST = 'dist/test/install/tutorial.long.js';
 const RESTARTS_TEST = 'dist/test/restarts/restarts.long.js';
+const LOADS_TEST = 'dist/test/scenarios/loads.long.js';
 const FUZZ_TEST = 'dist/test/unit/manager/fuzz.long.js';
 
 const LONG = process.env['LONG'] === '1';
@@ -149,6 +150,12 @@ export const PARTS: readonly Part[] = [
     name: 'random-calls',
     what: 'random valid calls, after which no restart may show in the state',
     args: [...TEST, '--test-timeout=7200000', RESTARTS_TEST],
+    env: { TAP_TIMEOUT: '0' },
+  },
+  {
+    name: 'scenario-loads',
+    what: 'the scenarios of ordinary use on one slot, beside a backlog and under a rate limit',
+    args: [...TEST, '--test-timeout=7200000', LOADS_TEST],
     env: { TAP_TIMEOUT: '0' },
   },
   {
@@ -342,6 +349,7 @@ function hasOwnPart(file: string): boolean {
     HOSTING_TEST,
     SHOP_TEST,
     SECRETS_TEST,
+    LOADS_TEST,
     README_TEST,
     TUTORIAL_TEST,
   ];

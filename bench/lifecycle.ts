@@ -1,7 +1,7 @@
 /**
- * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots.
- * Compared with BullMQ's add to completed, with the same workers and concurrency. Rounds are
- * interleaved and start on an idle machine. Each scenario starts its own servers. `node
+ * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots, and
+ * for a single slot. Compared with BullMQ's add to completed, with the same workers and concurrency.
+ * Rounds are interleaved and start on an idle machine. Each scenario starts its own servers. `node
  * dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
  */
 import { parseArgs } from 'node:util';
@@ -48,13 +48,32 @@ if ((rounds + warm) * tasks > DEFAULT_LIMITS.maxFinishedTasks) {
 /** BullMQ is slower, so it gets fewer jobs to keep the windows similar in length. */
 const peerTasks = Math.ceil(tasks / 3);
 
+interface Scenario {
+  readonly workers: number;
+  readonly slots: number;
+  /** Tasks in one submit. */
+  readonly batch: number;
+  readonly tasks: number;
+  readonly peerTasks: number;
+}
+const MANY = { slots: 10, tasks, peerTasks };
+/** One slot runs a task for each commit, which is far slower on both sides. */
+const fewTasks = Math.ceil(tasks / 25);
+const SCENARIOS: Record<string, Scenario> = {
+  '50 workers, 10 slots, arrays of 100': { ...MANY, workers: 50, batch: 100 },
+  '200 workers, 10 slots, arrays of 100': { ...MANY, workers: 200, batch: 100 },
+  '50 workers, 10 slots, single adds': { ...MANY, workers: 50, batch: 1 },
+  'one slot, single adds': { workers: 1, slots: 1, batch: 1, tasks: fewTasks, peerTasks: fewTasks },
+};
+
 interface Timing {
   readonly tasks: number;
   readonly seconds: number;
 }
 type Row = { quorate: Series; bullmq: Series | null; ratio: Series | null };
 
-async function compare(name: string, workers: number, batch: number): Promise<Row> {
+async function compare(name: string, scenario: Scenario): Promise<Row> {
+  const { workers, slots, batch } = scenario;
   const quorate = await QuorateProcesses.start({ managers: 3 });
   const redis = await startRedis();
   const fleet = new Remote<Fleet, Timing>(process.execPath, [
@@ -75,8 +94,8 @@ async function compare(name: string, workers: number, batch: number): Promise<Ro
       const took = await fleet.ask({
         managers: quorate.addresses,
         workers,
-        slots: 10,
-        tasks,
+        slots,
+        tasks: scenario.tasks,
         callers,
         batch,
         tag: `l${workers}b${batch}r${round}`,
@@ -91,8 +110,8 @@ async function compare(name: string, workers: number, batch: number): Promise<Ro
           queue,
           port: redis.port,
           workers,
-          slots: 10,
-          tasks: peerTasks,
+          slots,
+          tasks: scenario.peerTasks,
           callers,
           batch,
           tag: queue,
@@ -114,14 +133,8 @@ async function compare(name: string, workers: number, batch: number): Promise<Ro
 }
 
 const results: Record<string, Row> = {};
-for (const [workers, batch] of [
-  [50, 100],
-  [200, 100],
-  [50, 1],
-] as const) {
-  const name = `${workers} workers, 10 slots, ${batch === 1 ? 'single adds' : `arrays of ${batch}`}`;
-  if (name.includes(values.only)) results[name] = await compare(name, workers, batch);
-}
+for (const [name, scenario] of Object.entries(SCENARIOS))
+  if (name.includes(values.only)) results[name] = await compare(name, scenario);
 printTable(
   `Lifecycles per second (submit to accepted completion), median (lowest .. highest) of ${rounds} interleaved rounds after ${warm} warm-up rounds`,
   ['scenario', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],

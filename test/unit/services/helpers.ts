@@ -109,7 +109,7 @@ export class ServiceCluster {
           features: Object.keys(FEATURES),
         },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
-        incarnation: 'i1',
+        incarnation: `${id}.1`,
         volumes: this.disks.get(id) ?? [],
         held: held.map(({ taskId, epoch }) => ({ taskId, epoch })),
         ...extra,

@@ -21,9 +21,10 @@ async function open(zones: string[]): Promise<ServiceCluster> {
   return c;
 }
 
-async function crashWorker(c: ServiceCluster, incarnation = 'i2'): Promise<void> {
+/** The same worker starts again. */
+async function crashWorker(c: ServiceCluster, start = 2): Promise<void> {
   c.workers.get('w1')?.attempts.clear();
-  await c.join('w1', 'a', 10, { incarnation });
+  await c.join('w1', 'a', 10, { incarnation: `w1.${start}` });
   await c.elapse(500);
 }
 
@@ -44,7 +45,7 @@ t.test('the view of a node says that a quarantine keeps its slots idle', async (
   const read = async (id: string) => (await c.call('getNode', { params: { id } })).quarantine;
   await crashWorker(c);
   t.equal(await read('w1'), undefined);
-  await crashWorker(c, 'i3');
+  await crashWorker(c, 3);
   await c.settle('s', 5000);
   const { quarantinedUntil } = await c.call('getTask', { params: { id: 'job-0' } });
   t.same(await read('w1'), {
@@ -75,7 +76,7 @@ t.test(
       if (zones.length > 1) await c.join('w2', 'b', 1);
       await crashWorker(c);
       if (zones.length > 1) await c.join('w2', 'b');
-      await crashWorker(c, 'i3');
+      await crashWorker(c, 3);
       t.same([listJobs(c, 'w1'), listJobs(c, 'w2')], [[first], []], 'the other replica is spared');
       await c.settle('s', 5000);
       await c.apply('new', { ...SERVICE, mode: 'global' });

@@ -58,8 +58,8 @@ t.test('a task is not assigned again to a node that has rejected it', async (t) 
 
 t.test('a task in quarantine shares its node with no other', async () => {
   const c = new Story();
-  c.start('a').register('n', { incarnation: 'second' });
-  c.run('a').register('n', { incarnation: 'third' });
+  c.start('a').register('n', { incarnation: 'worker.1' });
+  c.run('a').register('n', { incarnation: 'worker.2' });
   c.start('b').refuses(assign('a'), UNASSIGNED);
   c.end('b', 'succeeded').run('a').accepts(submit('c')).refuses(assign('c'), UNASSIGNED);
 });

@@ -69,6 +69,13 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ['', 'this build', '`baseline`', 'ratio'],
     ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
+  'steady-node24': (result) => TABLES.aged(result),
+  coroutines: ({ rows }) => [
+    ['200 coroutines', 'this build', '`baseline`', 'gain'],
+    ...rows.map(({ name, now, before, gain }) =>
+      row(name === 'memory' ? 'MiB in handler processes' : 'tasks a second', now, before, gain),
+    ),
+  ],
   waiting: (result) => [
     ...TABLES.aged(result),
     [`for comparison, BullMQ's Redis: ${number(result.redisMiB.median)} MiB`, '', '', ''],

@@ -33,6 +33,8 @@ interface Results {
   'embedded-node24': { rows: EmbeddedRow[] };
   aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
   waiting: Results['aged'] & { redisMiB: Series };
+  'steady-node24': Results['aged'];
+  coroutines: { rows: ({ name: 'memory' | 'rate' } & Record<'before' | 'now' | 'gain', Series>)[] };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
   'step-bytes': {

@@ -20,6 +20,7 @@ t.setTimeout(600_000);
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/quick-start.ts': /^docs\/operations\/deploy.md, Three machines/,
   'run by test/e2e/hosting.long.ts': /^docs\/operations\/hosting.md,/,
+  'run by test/e2e/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/e2e/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python.test.ts': /^docs\/guides\/python.md,/,

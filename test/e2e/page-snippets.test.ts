@@ -120,9 +120,8 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   const file = join(terminal.home, 'example.yaml');
   await terminal.run('quorate init --data-dir unused --out manager-token');
   for (const { page, text } of blocksIn('yaml')) {
-    // readme.long.ts, page-commands.test.ts and traefik.long.ts run these.
+    // readme.long.ts and page-commands.test.ts run these.
     if (['README.md', 'docs/guides/workflows.md'].includes(page)) continue;
-    if (/^# (traefik|managers)\.yml\n/.test(text)) continue;
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/operations/metrics.md')
       promtool(t, ['check', 'config', '--syntax-only', file]);

@@ -1,18 +1,28 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { parse } from 'yaml';
 import { freePort } from '../../src/cli/lib/children.js';
 import type { Test } from '../exact-tap.js';
 import type { LocalCluster } from '../local-cluster.js';
-import { BLOCKS } from './pages.js';
+import { packageRoot } from '../package-root.js';
 
 export const NO_TRAEFIK =
   spawnSync('traefik', ['version']).error !== undefined &&
   "NOT CHECKED: conda-forge's package traefik is not installed";
 
+export const TRAEFIK_FILE = join(packageRoot(), 'deploy/traefik/traefik.yaml');
+
+/** The text of a file that the shipped application gives to Traefik. */
+function readShipped(name: string): string {
+  const files: { target: string; content: string }[] = parse(readFileSync(TRAEFIK_FILE, 'utf8'))
+    .services.proxy.files;
+  return files.find(({ target }) => target === `/etc/traefik/${name}`)?.content ?? '';
+}
+
 /**
- * Starts Traefik as the guides configure it, and returns the address of its entry point. `folder` has
- * the files of `quorate prometheus`.
+ * Starts a Traefik for plain HTTP, as "Your own Traefik" in docs/guides/load-balancing.md says, and
+ * returns the address of its entry point. `folder` has the files of `quorate prometheus`.
  */
 export async function startTraefik(
   t: Test,
@@ -21,16 +31,29 @@ export async function startTraefik(
 ): Promise<string> {
   const taken = new Set<number>();
   const [web, own] = [await freePort(taken, null), await freePort(taken, null)];
-  for (const name of ['traefik.yml', 'managers.yml']) {
-    const text = (BLOCKS.find(({ text }) => text.startsWith(`# ${name}`))?.text ?? '')
-      .replace(':80', `127.0.0.1:${web}`)
-      .replaceAll(':7100', `:${own}`)
-      .replace('TOKEN', readFileSync(join(folder, 'quorate-token'), 'utf8').trim())
-      .replace(/https:\/\/m(\d):7101/g, (_, id) => cluster.addressOf(Number(id)));
-    writeFileSync(join(folder, name), text);
-  }
-  appendFileSync(join(folder, 'traefik.yml'), 'global: { checkNewVersion: false }\n');
-  const traefik = spawn('traefik', ['--configFile=traefik.yml'], { cwd: folder, stdio: 'ignore' });
+  const read = (name: string): string => readFileSync(join(folder, name), 'utf8').trim();
+  const { global, api, providers, entryPoints } = parse(
+    readShipped('static.yml')
+      .replaceAll('127.0.0.2:7100', `127.0.0.1:${own}`)
+      .replace('/etc/traefik', folder)
+      .replace(/\$\{secrets\.TOKEN\}/, read('quorate-token')),
+  );
+  const config = {
+    global,
+    api,
+    providers,
+    entryPoints: {
+      web: { address: `127.0.0.1:${web}`, asDefault: true },
+      local: entryPoints.local,
+    },
+  };
+  writeFileSync(join(folder, 'static.yml'), JSON.stringify(config));
+  writeFileSync(join(folder, 'dynamic.yml'), readShipped('dynamic.yml'));
+  const traefik = spawn('traefik', ['--configFile=static.yml'], {
+    cwd: folder,
+    stdio: 'ignore',
+    env: { ...process.env, MANAGERS: cluster.addresses.join(), CLUSTER_CA: read('quorate.pem') },
+  });
   t.teardown(() => void traefik.kill('SIGKILL'));
   return `http://127.0.0.1:${web}`;
 }

@@ -118,7 +118,7 @@ services:
             --providers.file.filename=/etc/traefik/dynamic.yml &
           for try in $(seq 15); do
             sleep 1
-            error=$(wget -q -T 2 -O /dev/null http://127.0.0.2:7099/v1/discovery/traefik 2>&1) && exit
+            error=$(timeout 3 wget -q -O /dev/null http://127.0.0.2:7099/v1/discovery/traefik 2>&1) && exit
             case $error in *' 401 '* | *' 403 '*)
               echo 'The managers refuse the secret TOKEN. Set it to a token of the role metrics.' >&2
               exit 1

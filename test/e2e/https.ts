@@ -138,13 +138,14 @@ async function addImage(node: NetworkNode, folder: string): Promise<void> {
     cd image
     cp "$(command -v busybox)" bin/
     for program in $(busybox --list | grep -vx busybox); do ln -s busybox "bin/$program"; done
-    cp "$(command -v traefik)" usr/local/bin/
     cp --parents $(ldd bin/busybox | grep -o '/[^ ]*') .
     echo root:x:0:0::/root:/bin/sh > etc/passwd
     printf '#!/bin/sh\\nexec "$@"\\n' > entrypoint.sh
     chmod +x entrypoint.sh
     tar -c . | docker import --change 'ENTRYPOINT ["/entrypoint.sh"]' --change 'CMD ["traefik"]' - ${name}
-    rm -r ../image`;
+    # An import would take many seconds to hash and unpack these 250 MB.
+    layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' ${name})
+    ln -L "$(command -v traefik)" "$layer/usr/local/bin" || cp "$(command -v traefik)" "$layer/usr/local/bin"`;
   await promisify(execFile)('sh', ['-ec', script], { cwd: folder, env: node.engine.env });
 }
 

@@ -13,6 +13,7 @@ const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
+const HTTPS_TEST = 'dist/test/e2e/https.long.js';
 const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
 const SECRETS_TEST = 'dist/test/e2e/secrets.long.js';
@@ -178,6 +179,11 @@ export const PARTS: readonly Part[] = [
     name: 'traefik',
     what: 'programs and containers behind a real Traefik lose no request in updates, cuts and restarts',
     args: [...TEST, TRAEFIK_TEST],
+  },
+  {
+    name: 'https',
+    what: 'deploy/traefik gets certificates from Pebble, keeps them, and refuses wrong secrets',
+    args: [...TEST, HTTPS_TEST],
   },
   {
     name: 'hosting',
@@ -346,6 +352,7 @@ function hasOwnPart(file: string): boolean {
     ETCD_TEST,
     DASHBOARD_TEST,
     TRAEFIK_TEST,
+    HTTPS_TEST,
     HOSTING_TEST,
     SHOP_TEST,
     SECRETS_TEST,

@@ -116,13 +116,14 @@ services:
           CHECK_ACCESS=1 traefik --global.checkNewVersion=false --api --log.level=WARN \
             --entryPoints.local.address=127.0.0.2:7099 --entryPoints.local.http.middlewares=token@file \
             --providers.file.filename=/etc/traefik/dynamic.yml &
-          for try in $(seq 15); do
-            sleep 1
+          while kill -0 $! && wget -q -O /dev/null http://127.0.0.2:7099/ 2>&1 | grep -q refused; do sleep 1; done
+          for try in $(seq 10); do
             error=$(timeout 3 wget -q -O /dev/null http://127.0.0.2:7099/v1/discovery/traefik 2>&1) && exit
             case $error in *' 401 '* | *' 403 '*)
               echo 'The managers refuse the secret TOKEN. Set it to a token of the role metrics.' >&2
               exit 1
             esac
+            sleep 1
           done
           echo "Traefik reaches no manager at $MANAGERS ($error). Check QUORATE_MANAGERS and the secret CA." >&2
           exit 1

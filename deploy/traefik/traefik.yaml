@@ -47,6 +47,8 @@ services:
                 email: "${ACME_EMAIL:?give a mail address for the account at Let's Encrypt}"
                 caServer: '${ACME_SERVER:-https://acme-v02.api.letsencrypt.org/directory}'
                 httpChallenge: { entryPoint: web }
+                # The default, an RSA key of 4096 bits, is slow to make and to use.
+                keyType: EC256
           api: { dashboard: false }
           providers:
             file: { filename: /etc/traefik/dynamic.yml }

@@ -1,4 +1,5 @@
 /** deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and Pebble. */
+import { exec } from 'node:child_process';
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
@@ -206,8 +207,7 @@ async function checkMistakes(t: Test): Promise<void> {
   t.equal(pebble.countOrders(), 1);
 
   await run('quorate tokens revoke traefik', `quorate cancel ${await listInstances()}`);
-  await setup.untilLogged(/response code: 401/);
-  await expectUnhealthy(t, setup, /Traefik has no routes from the managers/);
+  await expectUnhealthy(t, setup, /response code: 401/, /Traefik has no routes from the managers/);
 }
 
 async function checkCertificates(t: Test): Promise<void> {
@@ -236,18 +236,19 @@ async function checkCertificates(t: Test): Promise<void> {
 
   writeFileSync(setup.findStorage(pebble), '{');
   await run(`quorate cancel ${await setup.listInstances()}`);
-  await setup.untilLogged(/resolve\w* is skipped/);
-  await expectUnhealthy(t, setup, /Traefik cannot use its acme.json/);
+  await expectUnhealthy(t, setup, /is skipped/, /Traefik cannot use its acme.json/);
 }
 
-/** Waits until the health check of Traefik names this problem, and expects the cluster to agree. */
-async function expectUnhealthy(t: Test, setup: Setup, problem: RegExp): Promise<void> {
+/** Waits until one Traefik has logged the cause, and its health check names the problem. */
+async function expectUnhealthy(t: Test, setup: Setup, cause: RegExp, problem: RegExp) {
+  const script = 'id=$(docker ps -q); docker logs $id; docker exec $id sh /etc/traefik/check-health.sh';
   let output = '';
   const look = async (): Promise<boolean> => {
     await sleep(systemClock, 1000);
-    const check = `quorate services exec ${PROXY} -- sh /etc/traefik/check-health.sh`;
-    output = await setup.run(`${check} 2>&1 || true`);
-    return problem.test(output);
+    output = await new Promise((resolve) =>
+      exec(script, { env: setup.node.engine.env }, (_, stdout) => resolve(stdout)),
+    );
+    return cause.test(output) && problem.test(output);
   };
   await waitFor(`${problem}`, look, () => output);
   t.match(await setup.run(`quorate services ${PROXY}`), /degraded: 0 of 1 healthy/);

@@ -241,7 +241,8 @@ async function checkCertificates(t: Test): Promise<void> {
 
 /** Waits until one Traefik has logged the cause, and its health check names the problem. */
 async function expectUnhealthy(t: Test, setup: Setup, cause: RegExp, problem: RegExp) {
-  const script = 'id=$(docker ps -q); docker logs $id; docker exec $id sh /etc/traefik/check-health.sh';
+  const script =
+    'id=$(docker ps -q); docker logs $id; docker exec $id sh /etc/traefik/check-health.sh';
   let output = '';
   const look = async (): Promise<boolean> => {
     await sleep(systemClock, 1000);

@@ -208,3 +208,11 @@ t.test('a user may be a number, and env_file leads to its name here', async (t) 
   t.same(readService(['user: 1000']), { user: '1000' });
   t.throws(() => readService(['env_file: a.env']), { message: /env_file: write envFile$/ });
 });
+
+t.test('labels and sysctls of a container keep their texts', async (t) => {
+  const labels = 'containerLabels: { a: 1.0, b: "${V}", c: "${COMMIT}", run: web, on: true }';
+  t.same(readService([labels, 'sysctls: { net.a: 010 }'], { V: '1.4', COMMIT: '0012' }), {
+    containerLabels: { a: '1.0', b: '1.4', c: '0012', run: 'web', on: 'true' },
+    sysctls: { 'net.a': '010' },
+  });
+});

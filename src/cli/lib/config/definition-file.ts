@@ -19,7 +19,7 @@ type Fields = Readonly<Record<string, unknown>>;
 /** Fields whose value is a command: a list of words, or one line of plain words. */
 const COMMAND_FIELDS = ['run', 'command', 'entrypoint', 'argv'];
 /** Maps whose values are texts, even if YAML reads numbers or booleans: `DEBUG: true`. */
-const TEXT_MAPS = ['env', 'labels', 'headers'];
+const TEXT_MAPS = ['env', 'labels', 'headers', 'containerLabels', 'sysctls'];
 /** Maps whose keys the user chooses. */
 const DATA_FIELDS = ['input', 'devices'];
 /** The paths, joined by `/`, at which the API calls a `run` its `command`. */
@@ -129,7 +129,10 @@ export class DefinitionFile {
         ? fail(`$${name} is not replaced: write \${${name}}, or $$${name} to keep the text`)
         : `$${name}`;
     const scope = { lookUp, fillBare, isDeferred: findDeferred(root, path), fail };
-    return toFieldType(fillVariables(value, scope), manifest.schema, path);
+    const text = fillVariables(value, scope);
+    // The API takes a number for a label too, but `1.0` and `007` must stay as they are.
+    const isText = path.length > 3 && TEXT_MAPS.includes(String(path.at(-2)));
+    return isText ? text : toFieldType(text, manifest.schema, path);
   }
 
   /** Replaces the `source` of a service's file by its text, into which no variables are filled. */

@@ -25,8 +25,8 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
 
 /**
  * Keeps the secrets of an attempt on the worker. Text for people is masked. Data for programs is
- * never altered: the attempt fails instead. Finds the `.url` form of an application's secret, but
- * no other encoding, such as base64.
+ * never altered: the attempt fails instead. Masks the percent-encoded form too, but no other
+ * encoding, such as base64.
  */
 export class SecretMask {
   /** The texts to mask, longest first. */
@@ -43,7 +43,7 @@ export class SecretMask {
         .filter((line) => !STRUCTURE_LINE.test(line));
       const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
       if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
-      for (const part of [...parts, ...lines])
+      for (const part of [...parts, ...lines, ...listUrlForms(value.trim())])
         if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
       for (const part of parts)
         if (part.length >= MIN_UNIQUE_LENGTH)
@@ -121,6 +121,10 @@ export class SecretMask {
 }
 
 const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
+
+/** A handler has no `.url`, and encodes a value itself. Both functions throw for a lone surrogate. */
+const listUrlForms = (secret: string): string[] =>
+  /\p{Surrogate}/u.test(secret) ? [] : [encodeForUrl(secret), encodeURIComponent(secret)];
 
 const findUrlPasswords = (secret: string): string[] =>
   Array.from(secret.matchAll(URL_PASSWORD), ([, password]) => password as string);

@@ -2,6 +2,7 @@
 import t from '../../exact-tap.js';
 import type { RunConfig } from '../../../src/model/service.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { SecretMask } from '../../../src/worker/executors/mask.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
 import {
   POSITIONS_VARIABLE,
@@ -41,4 +42,12 @@ t.test('the values can be read back from variables and files', async (t) => {
 
 t.test('references cannot multiply a value without limit', async (t) => {
   t.throws(() => resolve({ X: '${secrets.b.c}'.repeat(9000) }), { message: /add over/ });
+});
+
+t.test('a value that a handler has put into a URL is masked', async (t) => {
+  const mask = new SecretMask({ PASSWORD: 'p@ss/word!', BROKEN: 'half\ud83d' });
+  t.equal(
+    mask.text('db://a:p%40ss%2Fword!@b db://a:p%40ss%2Fword%21@b'),
+    'db://a:***@b db://a:***@b',
+  );
 });

@@ -34,6 +34,11 @@ return sys.modules["quorate"].__file__`);
   await t.rejects(locate(), { message: /quorate 99\.\d+ in .* does not fit this worker/ });
 });
 
+t.test("the worker's own files hide no module of the application", NEEDS, async (t) => {
+  const files = { 'tasks.py': TASKS, 'quorate_worker.py': 'NAME = "own"' };
+  t.equal(await open(t, {}, files).value('from quorate_worker import NAME; return NAME'), 'own');
+});
+
 for (const isolation of ['tree', 'group'] as const) {
   t.test(`${isolation}: only the worker stops a process`, NEEDS, async (t) => {
     const code = `import multiprocessing, subprocess

@@ -213,7 +213,7 @@ export class HandlerProcess {
         argv:
           python === null
             ? [file]
-            : [python.interpreter, '-u', join(scratch, 'quorate_worker.py'), file],
+            : [python.interpreter, '-u', join(scratch, 'quorate-main.py'), file],
         environment: omitTokens(process.env),
         cwd: null,
         scratch,

@@ -3,6 +3,8 @@
 The worker writes this file and its own copy of the package into a temporary folder. An installed
 package wins, so that handlers run the code that the application was tested with. A process that
 `multiprocessing` spawns runs this file again, under another name, and makes the same choice.
+
+That folder comes first in `sys.path`. The hyphen keeps this file from hiding a module of the application.
 """
 
 import importlib.machinery

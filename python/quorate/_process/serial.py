@@ -111,15 +111,28 @@ class SerialRunner:
     def _receive(self) -> Message | None:
         """Runs the loop meanwhile, so that a kept session notices when its server closes a connection."""
         if (loop := self._loop) is not None and not loop.is_closed() and not loop.is_running():
-            from .loop import run_until_stopped
-
-            with self._on_message(loop, loop.stop):
-                # At least once, for what has happened during a plain function.
-                loop.call_soon(loop.stop)
-                run_until_stopped(loop)
-                while not self._channel.has_message():
-                    run_until_stopped(loop)
+            self._run_until_message(loop)
         return self._channel.receive()
+
+    def _run_until_message(self, loop: AbstractEventLoop) -> None:
+        from .loop import run_until_stopped
+
+        is_stopping = False
+
+        def stop() -> None:
+            nonlocal is_stopping
+            # uvloop queues each stop, so a second one would end the run of the next task.
+            if not is_stopping:
+                is_stopping = True
+                loop.stop()
+
+        with self._on_message(loop, stop):
+            # At least once, for what has happened during a plain function.
+            loop.call_soon(stop)
+            run_until_stopped(loop)
+            while not self._channel.has_message():
+                is_stopping = False
+                run_until_stopped(loop)
 
     def _run(self, attempt: Attempt) -> None:
         try:

@@ -114,6 +114,16 @@ asyncio.get_running_loop().add_signal_handler(1, print, "idle"); return os.getpi
   t.equal(await value('import asyncio; return asyncio.run(asyncio.sleep(0, 1))'), 1);
 });
 
+t.test('tasks run on a loop that queues its stops, as uvloop does', NEEDS, async (t) => {
+  const text = `${TASKS}import asyncio
+class Loop(asyncio.SelectorEventLoop):
+    def stop(self): self.call_soon(super().stop)
+asyncio.set_event_loop(Loop())
+`;
+  const { value } = open(t, {}, { 'tasks.py': text });
+  for (const n of [1, 2, 3]) t.equal(await value(`return await asyncio.sleep(0.01, ${n})`), n);
+});
+
 for (const concurrency of [1, 2])
   t.test(`middleware wraps each task, with ${concurrency} at once`, NEEDS, async (t) => {
     const text = `${TASKS}set_process_concurrency(${concurrency})

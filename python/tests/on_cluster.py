@@ -71,6 +71,16 @@ class Calls(unittest.TestCase):
         client.delete_schedule("s")
         self.assert_code("scheduleNotFound", client.get_schedule, "s")
 
+    def test_arrays(self):
+        for array, values in [
+            ({"inputs": [1, None]}, [1, None]),
+            ({"matrix": {"a": [1, 2]}}, [{"a": 1}, {"a": 2}]),
+            ({"from": 1, "to": 2}, [None, None]),
+        ]:
+            id = client.wait(client.submit("echo", array=array).id).id
+            elements = client.list_workflow_tasks(id)
+            self.assertEqual([client.get(each["id"]).value for each in elements], values)
+
     def test_fork_during_a_wait(self):
         id = client.submit("approve").id
         with ThreadPoolExecutor() as threads:

@@ -139,6 +139,9 @@ def task_request(
     """Describes a task for a workflow or a schedule. The arguments are those of `submit`."""
     if isinstance(handler, str):
         run = {"type": "handler", "name": handler, **pack("input", input)}
+        if input is None and options.get("array"):
+            # The managers refuse even a null beside the inputs of the elements.
+            del run["input"]
     elif isinstance(handler, Mapping) and input is None:
         run = dict(handler)
     else:

@@ -74,7 +74,7 @@ class Calls(unittest.TestCase):
     def test_arrays(self):
         for array, values in [
             ({"inputs": [1, None]}, [1, None]),
-            ({"matrix": {"a": [1, 2]}}, [{"a": 1}, {"a": 2}]),
+            ({"matrix": {"a": ["x", "y"]}}, [None, None]),
             ({"from": 1, "to": 2}, [None, None]),
         ]:
             id = client.wait(client.submit("echo", array=array).id).id

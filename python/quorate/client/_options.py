@@ -68,7 +68,7 @@ Array = TypedDict(
         "to": int,
         "inputs": Sequence[Any],
         "payloads": Sequence[Any],
-        "matrix": Mapping[str, Sequence[Any]],
+        "matrix": Mapping[str, Sequence[str]],
         "max_parallel": int,
     },
     total=False,

@@ -4,9 +4,10 @@
  *
  *   added -> due        a poll must look at its task
  *   due -> not due      a poll has found nothing to return
+ *   due -> large        it is ready, with large payloads, and lets the waits behind it pass
  *   not due -> due      its task has finished, or has reported progress
  *
- * A wait that was returned stays due until the client removes it, so a lost response loses nothing.
+ * A wait is returned until the client removes it, so a lost response loses nothing.
  * Sets are not replicated: they end with the leadership, and their clients create new ones.
  */
 import type { MonotonicTime } from '../../model/time.js';
@@ -31,6 +32,7 @@ export interface WaitSet {
   readonly byKey: Map<number, Wait>;
   /** In the order in which they became due. */
   readonly due: Set<Wait>;
+  readonly large: Set<Wait>;
   /** The newest poll while it is open. Any other must end. */
   poll: { wake(): void } | null;
   usedAt: MonotonicTime;
@@ -45,7 +47,15 @@ export class WaitSets {
 
   /** A set beyond the limit is not kept, and takes no waits. */
   create(id: string, owner: string, nowMs: MonotonicTime): WaitSet {
-    const set: WaitSet = { id, owner, byKey: new Map(), due: new Set(), poll: null, usedAt: nowMs };
+    const set: WaitSet = {
+      id,
+      owner,
+      byKey: new Map(),
+      due: new Set(),
+      large: new Set(),
+      poll: null,
+      usedAt: nowMs,
+    };
     if (this.#sets.size < MAX_WAIT_SETS) this.#sets.set(id, set);
     return set;
   }
@@ -74,6 +84,7 @@ export class WaitSets {
     if (wait === undefined) return;
     set.byKey.delete(key);
     set.due.delete(wait);
+    set.large.delete(wait);
     const ofTask = this.#byTask.get(wait.request.taskId) as Set<Wait>;
     ofTask.delete(wait);
     if (ofTask.size === 0) this.#byTask.delete(wait.request.taskId);
@@ -111,6 +122,7 @@ export function replacePoll(set: WaitSet, poll: WaitSet['poll']): void {
 }
 
 function markDue(wait: Wait): void {
+  wait.set.large.delete(wait);
   wait.set.due.add(wait);
   wait.set.poll?.wake();
 }

@@ -100,6 +100,17 @@ t.test('many waits hold two requests, and each id is sent once', async (t) => {
   t.match(proxy, { open: 0, maxOpen: 2, sentIds: 2500 });
 });
 
+t.test('a small result does not queue behind large ones', async (t) => {
+  const { sim, client } = await open(1);
+  const ids = Array.from({ length: 10 }, (_, index) => `large${index}`);
+  for (const id of ids) await sim.wait(client.submit('work', 'x'.repeat(600_000), { id }));
+  await sim.wait(client.cancelTasks({ state: 'unfinished' }));
+  const arrived: string[] = [];
+  const wait = (id: string) => client.waitFor(id).then(() => arrived.push(id));
+  await sim.wait(Promise.all([...ids, 't0'].map(wait)));
+  t.same(arrived, ['t0', ...ids]);
+});
+
 t.test('a wait fails alone: missing, malformed, out of scope, aborted or late', async (t) => {
   const { sim, client, cancel, sets } = await open(1, TEAM);
   await sim.wait(sim.submit(sim.leader, { id: 'foreign', queue: 'other' }));

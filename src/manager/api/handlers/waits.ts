@@ -1,5 +1,6 @@
 import { findTask, taskView } from '../../../cluster/queries/views.js';
 import { isId, taskId as toTaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
 import { canSee } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { WaitRequest, WaitResult } from '../../../protocol/schemas/waits.js';
@@ -14,9 +15,10 @@ import { requireLeadership } from './reads.js';
 import { requireDuration } from './task-options.js';
 import { endsWait, toTaskView } from './task-view.js';
 
-/** A page ends at either limit, or after one slice of the work queue. */
+/** A page has small results and large ones. Each part ends at either limit, or after one slice. */
 const MAX_RESULTS = 1000;
-const MAX_PAGE_BYTES = 1 << 20;
+const MAX_PART_BYTES = 1 << 20;
+const MAX_SMALL_BYTES = 16 << 10;
 
 const NO_ROOM = {
   code: 'overloaded',
@@ -24,34 +26,50 @@ const NO_ROOM = {
 };
 const MALFORMED = { code: 'invalidRequest', detail: 'taskId: it is not the id of a task' };
 
+const isReady = ({ immediate, progressAfter }: WaitRequest, task: Task): boolean =>
+  immediate === true || endsWait(task, progressAfter);
+
+/** The view of a task has its input too. */
+const isLarge = ({ input, status }: Task): boolean =>
+  [input, status.result?.payload].some(
+    (value) => typeof value === 'object' && value.length > MAX_SMALL_BYTES,
+  );
+
 /** Serves the wait sets of leadership/wait-sets.ts. */
 export function waitHandlers({ replica, clock, random }: HandlersOptions) {
-  /** Returns null if the wait is not ready. */
-  function getResult(request: WaitRequest, { caller }: CallContext): WaitResult | null {
-    const { key, taskId, progressAfter, immediate } = request;
+  /** Returns null if the task is missing, or outside the caller's scope. */
+  function findVisibleTask({ taskId }: WaitRequest, { caller }: CallContext): Task | null {
     const id = toTaskId(taskId);
     const task = replica.state.tasks.get(id) ?? findTask(replica.state, id, replica.finished);
-    if (task === null || !canSee(caller?.queues, task)) {
-      const { code, message } = taskNotFound(id);
+    return task !== null && canSee(caller?.queues, task) ? task : null;
+  }
+
+  function toResult({ key, taskId }: WaitRequest, task: Task | null, { caller }: CallContext) {
+    if (task === null) {
+      const { code, message } = taskNotFound(toTaskId(taskId));
       return { key, error: { code, detail: message } };
     }
-    if (immediate !== true && !endsWait(task, progressAfter)) return null;
     const snapshot = taskView(replica.readTexts(task), replica.readPayload);
     return { key, task: toTaskView(replica, caller, snapshot) };
   }
 
-  function readPage({ due }: WaitSet, context: CallContext): WaitResult[] {
+  function readResults(set: WaitSet, list: 'due' | 'large', context: CallContext): WaitResult[] {
     const endAt = clock.nowMs() + SLICE_MS;
     const results: WaitResult[] = [];
     let bytes = 0;
-    for (const wait of due) {
-      const result = getResult(wait.request, context);
-      if (result === null) due.delete(wait);
-      else {
+    for (const wait of set[list]) {
+      const { request } = wait;
+      const task = findVisibleTask(request, context);
+      if (task !== null && !isReady(request, task)) set[list].delete(wait);
+      else if (task !== null && list === 'due' && isLarge(task)) {
+        set.due.delete(wait);
+        set.large.add(wait);
+      } else {
+        const result = toResult(request, task, context);
         results.push(result);
         bytes += measureView(result);
       }
-      if (results.length >= MAX_RESULTS || bytes >= MAX_PAGE_BYTES || clock.nowMs() >= endAt) break;
+      if (results.length >= MAX_RESULTS || bytes >= MAX_PART_BYTES || clock.nowMs() >= endAt) break;
     }
     return results;
   }
@@ -72,9 +90,9 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
         // One log entry can wake thousands of polls, so take turns in the work queue.
         await replica.work.yield('request');
         if (set.poll !== poll) return [];
-        const results = readPage(set, context);
+        const results = readResults(set, 'due', context).concat(readResults(set, 'large', context));
         if (results.length > 0) return results;
-        if (set.due.size > 0) continue;
+        if (set.due.size + set.large.size > 0) continue;
         if (isOver) return [];
         await new Promise<void>((resolve) => {
           poll.wake = resolve;

@@ -33,8 +33,8 @@ export interface Account {
   /** The current epoch may still be reported on. */
   open: boolean;
   /**
-   * The last attempt ended with the death of its worker process, or was the second in a row lost
-   * with a silent node. `deaths` counts these.
+   * The last attempt was lost, and made the task a suspect. `deaths` counts the first such loss, and
+   * all later ones.
    */
   died: boolean;
   deaths: number;
@@ -386,10 +386,13 @@ export class Ledger {
       });
       account.revoked = account.exclusive;
       if (state === 'lost') this.stats.losses++;
-      if (account.lostInARow < suspectAfter) continue;
+      const isSuspected = account.lostInARow >= suspectAfter;
+      // A released attempt ends the row of losses, but not the quarantine.
+      const wasSuspected = account.deaths > 0 && account.lostInARow > 0 && suspectAfter !== NEVER;
+      if (isSuspected || wasSuspected) account.deaths++;
+      if (!isSuspected) continue;
       account.died = true;
       this.#diedAt.set(account, this.#atMs);
-      account.deaths++;
     }
   }
 

@@ -66,6 +66,8 @@ async function startCluster(
     secondNode &&
       startWorker(sitesNode, [...programs, '--allow', 'container', '--allow-network', 'host']),
   ]);
+  // The first preflight has no ports, so it may run on either node, which would pull the image.
+  if (secondNode) await https.addImage(sitesNode);
   const deploy = (name: string, version: string, more: ServiceDefinition = {}) =>
     client.services.upsert(name, {
       command: [process.execPath, SERVER],

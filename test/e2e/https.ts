@@ -130,11 +130,11 @@ async function startPebble(t: Test, node: NetworkNode, folder: string): Promise<
  * BusyBox, Traefik in /usr/local/bin, an entry point that starts Traefik, and the user root. It trusts
  * Pebble's API where the original trusts that of Let's Encrypt.
  */
-async function addImage(node: NetworkNode, folder: string): Promise<void> {
+async function addImage(t: Test, node: NetworkNode, folder: string): Promise<void> {
   const name = /traefik:v[\d.]+/.exec(readFileSync(TRAEFIK_FILE, 'utf8'))?.[0];
   const script = `
     mkdir -p image/bin image/usr/local/bin image/etc/ssl/certs image/tmp
-    cp api.pem image/etc/ssl/certs/ca-certificates.crt
+    cp '${folder}/api.pem' image/etc/ssl/certs/ca-certificates.crt
     cd image
     cp "$(command -v busybox)" bin/
     for program in $(busybox --list | grep -vx busybox); do ln -s busybox "bin/$program"; done
@@ -146,7 +146,7 @@ async function addImage(node: NetworkNode, folder: string): Promise<void> {
     # An import would take many seconds to hash and unpack these 250 MB.
     layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' ${name})
     ln -L "$(command -v traefik)" "$layer/usr/local/bin" || cp "$(command -v traefik)" "$layer/usr/local/bin"`;
-  await promisify(execFile)('sh', ['-ec', script], { cwd: folder, env: node.engine.env });
+  await promisify(execFile)('sh', ['-ec', script], { cwd: temporary(t), env: node.engine.env });
 }
 
 /** Starts Pebble, and gives the node the image. The terminal is that of an admin who has the package. */
@@ -160,7 +160,7 @@ export async function prepareHttps(
     'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble ' +
     '-addext subjectAltName=IP:127.0.0.1 -keyout api.key -out api.pem';
   execFileSync('openssl', request.split(' '), { cwd: folder, stdio: 'ignore' });
-  const [pebble] = await Promise.all([startPebble(t, node, folder), addImage(node, folder)]);
+  const [pebble] = await Promise.all([startPebble(t, node, folder), addImage(t, node, folder)]);
   mkdirSync(join(folder, 'lib/node_modules'), { recursive: true });
   symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate'));
   const terminal = new Terminal(t, {
@@ -179,7 +179,13 @@ export async function prepareHttps(
     const script = [variables, ...lines].join('\n').replaceAll("'", "'\\''");
     return terminal.run(`bash -e -o pipefail -c '${script}'`);
   };
-  return { pebble, commands, run, startPebble: () => startPebble(t, node, folder) };
+  return {
+    pebble,
+    commands,
+    run,
+    startPebble: () => startPebble(t, node, folder),
+    addImage: (other: NetworkNode) => addImage(t, other, folder),
+  };
 }
 
 /**

@@ -1,0 +1,78 @@
+# A Django site with its database and workers. See README.md.
+name: bookshop
+secrets: [DB_PASSWORD, DJANGO_KEY, PAYMENT_KEY, SUBMIT_TOKEN, WORKER_TOKEN]
+
+x-release: &release /srv/bookshop/${RELEASE}
+x-clients: &clients
+  QUORATE_MANAGERS: ${QUORATE_MANAGERS}
+  PGHOST: ${services.db.sql.host}
+  PGDATABASE: postgres
+  PGUSER: bookshop
+  PGPASSWORD: { secret: DB_PASSWORD }
+x-django: &django
+  <<: *clients
+  DJANGO_SETTINGS_MODULE: bookshop.settings
+  DJANGO_KEY: { secret: DJANGO_KEY }
+  SHOP_TOKEN: { secret: SUBMIT_TOKEN }
+  DOMAIN: ${DOMAIN}
+  MAIL_HOST: ${MAIL_HOST}
+
+services:
+  db:
+    run: [sh, '${files.dir}/start-db.sh']
+    files: [{ target: /start-db.sh, source: ./start-db.sh }]
+    volumes: [{ name: db }]
+    ports: [{ name: sql, static: 5432 }]
+    env: { PGDATABASE: postgres, PGUSER: bookshop, PGPASSWORD: { secret: DB_PASSWORD } }
+    healthCheck: { run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_DB"'] }
+    # After SIGTERM, PostgreSQL would wait until all clients have left.
+    stopSignal: SIGINT
+
+  web:
+    cwd: *release
+    run: [.venv/bin/python, -m, gunicorn, bookshop.wsgi, --threads, '8', --bind, '0.0.0.0:${ports.http}']
+    stopScope: main
+    replicas: 2
+    dependsOn: [db]
+    beforeRollout: { run: [.venv/bin/python, -m, django, migrate] }
+    ports: [http]
+    env: *django
+    healthCheck: { http: / }
+    route: { host: '${DOMAIN}' }
+
+  # The workers wait for `web`, because their code needs its migration.
+  mails:
+    cwd: *release
+    run: [node_modules/.bin/quorate, worker, --handlers, quorate.django, --python, .venv/bin/python, --processes, '1']
+    replicas: 2
+    dependsOn: [web]
+    env: { <<: *django, QUORATE_TOKEN: { secret: WORKER_TOKEN } }
+
+  orders:
+    cwd: *release
+    run: [node_modules/.bin/quorate, worker, --handlers, order.js]
+    replicas: 2
+    dependsOn: [web]
+    env:
+      <<: *clients
+      QUORATE_TOKEN: { secret: WORKER_TOKEN }
+      PAYMENT_URL: ${PAYMENT_URL}
+      PAYMENT_KEY: { secret: PAYMENT_KEY }
+
+# The default of three attempts lasts for three seconds. Twenty outlast an outage of 14 minutes.
+queues:
+  order: { defaults: { maxAttempts: 20 } }
+  default: { defaults: { maxAttempts: 20 } }
+
+schedules:
+  backup:
+    cron: 0 3 * * *
+    task:
+      run:
+        - sh
+        - -ec
+        - |
+          cd "$QUORATE_VOLUME_DUMPS"
+          pg_dump -h "$QUORATE_VOLUME_DB" -U bookshop --format custom --file unfinished postgres
+          mv unfinished "$(date +%F).dump"
+      volumes: [{ name: db, readOnly: true }, { name: dumps }]

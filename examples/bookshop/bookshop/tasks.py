@@ -1,0 +1,39 @@
+from concurrent.futures import ThreadPoolExecutor
+
+from django.core.mail import send_mail
+from django.tasks import task
+from quorate import set_process_concurrency
+
+from .models import Order, Reader
+
+# These tasks mostly wait for the mail server. Each of the ten has a connection to the database.
+set_process_concurrency(10)
+
+
+@task(priority=10)
+def send_confirmation(order_id):
+    order = Order.objects.get(id=order_id)
+    send_mail("Your order", f"We have your order of {order.book}.", None, [order.email])
+
+
+@task
+def send_receipt(order_id):
+    """order.ts runs it as a child."""
+    order = Order.objects.get(id=order_id)
+    send_mail("Your receipt", f"You have paid {order.cents / 100:.2f}.", None, [order.email])
+
+
+@task(priority=-10)
+def send_newsletter(number, email):
+    send_mail(f"Newsletter {number}", "We have new books.", None, [email])
+
+
+@task
+def publish_newsletter(number):
+    """Enqueues a mail for each reader. A second attempt repeats at most 100 of them."""
+    waiting = Reader.objects.filter(last_newsletter__lt=number).order_by("email")
+    # Each `enqueue` waits for the managers' disks, so several run at once.
+    with ThreadPoolExecutor(10) as threads:
+        while emails := list(waiting.values_list("email", flat=True)[:100]):
+            list(threads.map(lambda email: send_newsletter.enqueue(number, email), emails))
+            Reader.objects.filter(email__in=emails).update(last_newsletter=number)

@@ -1,0 +1,45 @@
+import uuid
+
+from django import forms
+from django.http import HttpResponse
+from django.shortcuts import get_object_or_404, redirect, render
+from django.tasks import default_task_backend
+from django.views.decorators.http import require_POST
+
+from .models import PRICES, Order, Reader
+from .tasks import send_confirmation
+
+
+class OrderForm(forms.Form):
+    # The form brings the id, so a visitor who sends it again after an error places one order.
+    id = forms.UUIDField(widget=forms.HiddenInput, initial=uuid.uuid4)
+    email = forms.EmailField()
+    book = forms.ChoiceField(choices={title: title for title in PRICES})
+    card = forms.CharField(help_text="A token of the payment provider")
+    newsletter = forms.BooleanField(required=False)
+
+
+def show_form(request):
+    return render(request, "order.html", {"form": OrderForm()})
+
+
+@require_POST
+def place_order(request):
+    form = OrderForm(request.POST)
+    if not form.is_valid():
+        return render(request, "order.html", {"form": form}, status=400)
+    data = form.cleaned_data
+    fields = {"email": data["email"], "book": data["book"], "cents": PRICES[data["book"]]}
+    # There is no transaction around this view, so the row is committed before its tasks exist.
+    order, _ = Order.objects.get_or_create(id=data["id"], defaults=fields)
+    if data["newsletter"]:
+        Reader.objects.get_or_create(email=order.email)
+    payment = {"id": str(order.id), "cents": order.cents, "card": data["card"]}
+    default_task_backend.client.submit("order", payment, id=f"order-{order.id}")
+    send_confirmation.enqueue(str(order.id))
+    return redirect("order", order.id)
+
+
+def show_order(request, id):
+    order = get_object_or_404(Order, id=id)
+    return HttpResponse(f"Your order of {order.book} is {order.state}.\n", content_type="text/plain")

@@ -1,13 +1,15 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
-import { chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
+import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { waitFor } from '../e2e/cluster.js';
 import { packageRoot } from '../package-root.js';
 
 /**
  * Test machines built from kernel namespaces, each with its own address, home, /var/lib and
  * processes. Needs root. Commands run in a shell on the machine, so `&` leaves a process running
- * there. `quorate` is this build. `scp` copies between the homes, because no machine runs sshd.
+ * there. `quorate` is this build, unless the constructor gets another. `scp` copies between the homes, because no machine runs sshd.
  */
 export class Machines {
   readonly #folder = mkdtempSync(join(tmpdir(), 'quorate-machines-'));
@@ -42,7 +44,7 @@ export class Machines {
       : `no network namespaces here: ${stderr?.trim() || 'unshare or ip is missing'}`;
   }
 
-  constructor(addresses: readonly string[]) {
+  constructor(addresses: readonly string[], quorate = join(packageRoot(), 'dist/bin/quorate.js')) {
     for (const signal of ['SIGINT', 'SIGTERM'])
       process.once(signal, () => {
         this.close();
@@ -54,10 +56,7 @@ export class Machines {
       writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`);
       chmodSync(join(bin, name), 0o755);
     };
-    program(
-      'quorate',
-      `exec '${process.execPath}' '${join(packageRoot(), 'dist/bin/quorate.js')}' "$@"`,
-    );
+    program('quorate', `exec '${process.execPath}' '${quorate}' "$@"`);
     program(
       'scp',
       `for to; do :; done\nwhile [ $# -gt 1 ]; do cp "$1" '${this.#folder}'/"\${to%:}"/home/ || exit 1; shift; done`,
@@ -101,6 +100,45 @@ export class Machines {
     return (this.#shells.get(on) as Shell).type(command);
   }
 
+  /** Joins the machines' network at this address. Call it only in a network namespace of your own. */
+  connect(address: string): void {
+    const hub = `${this.#prefix}-hub`;
+    const lay = [
+      `ip link add eth0 type veth peer name outside netns ${hub}`,
+      `ip -n ${hub} link set outside master switch up`,
+      `ip address add ${address}/24 dev eth0`,
+      'ip link set eth0 up',
+    ];
+    execFileSync('sh', ['-ec', lay.join('\n')]);
+  }
+
+  /** Where this process finds the machine's home directory, or its /var/lib. */
+  getFolder(on: string, name: 'home' | 'lib'): string {
+    return join(this.#folder, on, name);
+  }
+
+  /** The processes of a machine, with the ids that they have for this process. */
+  listProcesses(on: string): { readonly pid: number; readonly argv: readonly string[] }[] {
+    const { namespace } = this.#shells.get(on) as Shell;
+    const pids = execFileSync('ip', ['netns', 'pids', namespace], { encoding: 'utf8' });
+    return (pids.match(/\d+/g) ?? []).flatMap((pid) => {
+      try {
+        return { pid: Number(pid), argv: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') };
+      } catch {
+        return [];
+      }
+    });
+  }
+
+  /** Kills all processes of a machine, and opens a new shell there. The disk keeps its cache. */
+  async reboot(on: string): Promise<void> {
+    const shell = this.#shells.get(on) as Shell;
+    shell.end();
+    await waitFor(`${on} to be off`, () => this.listProcesses(on).length === 0);
+    const [own, bin] = [join(this.#folder, on), join(this.#folder, 'bin')];
+    this.#shells.set(on, new Shell(shell.namespace, own, bin));
+  }
+
   /** Kills all processes on the machines and removes their resources. */
   close(): void {
     for (const shell of this.#shells.values()) shell.end();
@@ -112,19 +150,40 @@ export class Machines {
 }
 
 class Shell {
+  readonly namespace: string;
   readonly #process: ChildProcess;
   #said = '';
   #look = (): void => {};
 
   constructor(namespace: string, own: string, bin: string) {
-    const enter = `mount --bind '${own}/lib' /var/lib && cd '${own}/home' && exec bash`;
-    const env = { PATH: `${bin}:${process.env['PATH']}`, HOME: join(own, 'home'), NO_COLOR: '1' };
+    this.namespace = namespace;
+    writeFileSync(join(own, 'boot_id'), `${randomUUID()}\n`);
+    const enter = [
+      `mount --bind '${own}/lib' /var/lib`,
+      `mount --bind '${own}/boot_id' /proc/sys/kernel/random/boot_id`,
+      // What a reboot empties.
+      'mount -t tmpfs tmpfs /dev/shm',
+      'mount -t tmpfs -o mode=755 tmpfs /run',
+      'mkdir -m 1777 "$TMPDIR"',
+      `cd '${own}/home'`,
+      'exec bash',
+    ].join(' && ');
+    const env = {
+      PATH: `${bin}:${process.env['PATH']}`,
+      HOME: join(own, 'home'),
+      TMPDIR: '/run/tmp',
+      NO_COLOR: '1',
+    };
     // When the first process of a pid namespace exits, all others are killed.
-    const apart = ['--mount', '--pid', '--fork', '--kill-child', '--mount-proc', 'sh', '-c', enter];
-    this.#process = spawn('ip', ['netns', 'exec', namespace, 'unshare', ...apart], {
-      env,
-      stdio: ['pipe', 'pipe', 'pipe'],
-    });
+    const apart = ['--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
+    this.#process = spawn(
+      'ip',
+      ['netns', 'exec', namespace, 'unshare', ...apart, 'sh', '-c', enter],
+      {
+        env,
+        stdio: ['pipe', 'pipe', 'pipe'],
+      },
+    );
     for (const stream of [this.#process.stdout, this.#process.stderr])
       stream?.setEncoding('utf8').on('data', (text: string) => {
         this.#said += text;

@@ -36,6 +36,10 @@ export const TRAEFIK_WORKER_ARGS =
     .exec(readFileSync(join(packageRoot(), GUIDE), 'utf8'))?.[1]
     ?.split(' ') ?? [];
 
+/** The guide's commands that start Traefik. */
+export const TRAEFIK_SCRIPT =
+  BLOCKS.find(({ page, language }) => page === GUIDE && language === 'sh')?.text ?? '';
+
 export interface Reply {
   readonly status: number;
   readonly headers: IncomingMessage['headers'];
@@ -76,10 +80,23 @@ export interface Pebble {
   setAddress(host: string, address: string | null): Promise<void>;
 }
 
+/** Writes the key and the certificate of Pebble's API, which will listen on `host`. */
+export function writeApiCertificate(folder: string, host = '127.0.0.1'): void {
+  const request =
+    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble ' +
+    `-addext subjectAltName=IP:${host} -keyout api.key -out api.pem`;
+  execFileSync('openssl', request.split(' '), { cwd: folder, stdio: 'ignore' });
+}
+
 /** `folder` has the key and the certificate of its API. Each Pebble has a root of its own. */
-async function startPebble(t: Test, node: NetworkNode, folder: string): Promise<Pebble> {
+export async function startPebble(
+  t: Pick<Test, 'teardown'>,
+  node: Pick<NetworkNode, 'address'>,
+  folder: string,
+  host = '127.0.0.1',
+): Promise<Pebble> {
   const taken = new Set<number>();
-  const take = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
+  const take = async (): Promise<string> => `${host}:${await freePort(taken, null)}`;
   const [api, management, dns, records] = [await take(), await take(), await take(), await take()];
   let log = '';
   const start = (program: string, ...args: string[]): void => {
@@ -92,7 +109,7 @@ async function startPebble(t: Test, node: NetworkNode, folder: string): Promise<
       });
     t.teardown(() => void child.kill('SIGKILL'));
   };
-  const config = join(temporary(t), 'pebble.json');
+  const config = join(folder, `${api}.json`);
   const pebble = {
     listenAddress: api,
     managementListenAddress: management,
@@ -111,7 +128,7 @@ async function startPebble(t: Test, node: NetworkNode, folder: string): Promise<
   const trust = { ca: readFileSync(join(folder, 'api.pem')) };
   const root = await waitFor(
     'Pebble',
-    () => send('127.0.0.1', `https://${management}/roots/0`, trust).catch(() => null),
+    () => send(host, `https://${management}/roots/0`, trust).catch(() => null),
     () => log,
   );
   return {
@@ -130,11 +147,12 @@ async function startPebble(t: Test, node: NetworkNode, folder: string): Promise<
  * BusyBox, Traefik in /usr/local/bin, an entry point that starts Traefik, and the user root. It trusts
  * Pebble's API where the original trusts that of Let's Encrypt.
  */
-async function addImage(t: Test, node: NetworkNode, folder: string): Promise<void> {
+export async function addImage(engineEnv: NodeJS.ProcessEnv, folder: string): Promise<void> {
   const name = /traefik:v[\d.]+/.exec(readFileSync(TRAEFIK_FILE, 'utf8'))?.[0];
   const script = `
+    cd "$(mktemp -d -p .)"
     mkdir -p image/bin image/usr/local/bin image/etc/ssl/certs image/tmp
-    cp '${folder}/api.pem' image/etc/ssl/certs/ca-certificates.crt
+    cp ../api.pem image/etc/ssl/certs/ca-certificates.crt
     cd image
     cp "$(command -v busybox)" bin/
     for program in $(busybox --list | grep -vx busybox); do ln -s busybox "bin/$program"; done
@@ -146,7 +164,7 @@ async function addImage(t: Test, node: NetworkNode, folder: string): Promise<voi
     # An import would take many seconds to hash and unpack these 250 MB.
     layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' ${name})
     ln -L "$(command -v traefik)" "$layer/usr/local/bin" || cp "$(command -v traefik)" "$layer/usr/local/bin"`;
-  await promisify(execFile)('sh', ['-ec', script], { cwd: temporary(t), env: node.engine.env });
+  await promisify(execFile)('sh', ['-ec', script], { cwd: folder, env: engineEnv });
 }
 
 /** Starts Pebble, and gives the node the image. The terminal is that of an admin who has the package. */
@@ -156,11 +174,11 @@ export async function prepareHttps(
   node: NetworkNode,
 ) {
   const folder = temporary(t);
-  const request =
-    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=pebble ' +
-    '-addext subjectAltName=IP:127.0.0.1 -keyout api.key -out api.pem';
-  execFileSync('openssl', request.split(' '), { cwd: folder, stdio: 'ignore' });
-  const [pebble] = await Promise.all([startPebble(t, node, folder), addImage(t, node, folder)]);
+  writeApiCertificate(folder);
+  const [pebble] = await Promise.all([
+    startPebble(t, node, folder),
+    addImage(node.engine.env, folder),
+  ]);
   mkdirSync(join(folder, 'lib/node_modules'), { recursive: true });
   symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate'));
   const terminal = new Terminal(t, {
@@ -168,10 +186,10 @@ export async function prepareHttps(
     QUORATE_TOKEN: credentials.token,
     ACME_SERVER: pebble.url,
   });
-  const [variables = '', ...commands] = (
-    BLOCKS.find(({ page, language }) => page === GUIDE && language === 'sh')?.text ?? ''
+  const [variables = '', ...commands] = TRAEFIK_SCRIPT.replace(
+    /10\.0\.0\.1\S+/,
+    addresses.map((address) => new URL(address).host).join(),
   )
-    .replace(/10\.0\.0\.1\S+/, addresses.map((address) => new URL(address).host).join())
     .trim()
     .split('\n');
   /** Runs lines of a shell after the guide's `export`. Rejects with the output if one fails. */
@@ -184,7 +202,7 @@ export async function prepareHttps(
     commands,
     run,
     startPebble: () => startPebble(t, node, folder),
-    addImage: (other: NetworkNode) => addImage(t, other, folder),
+    addImage: (other: NetworkNode) => addImage(other.engine.env, folder),
   };
 }
 

@@ -196,6 +196,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, SHOP_TEST],
   },
   {
+    name: 'week',
+    what: 'examples/bookshop goes from empty machines through a week of troubles (SEEDS=1..10 runs ten)',
+    args: ['dist/test/week/main.js'],
+  },
+  {
     name: 'secrets',
     what: 'secrets, with a real PostgreSQL and registry, through rotations, crashes and restores; nothing shows a value',
     args: [...TEST, SECRETS_TEST],

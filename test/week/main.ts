@@ -1,0 +1,46 @@
+/**
+ * Installs examples/bookshop once, and runs a week for each of SEEDS, as in `SEEDS=3` or
+ * `SEEDS=1..10`. See README.md.
+ */
+import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { Machines } from '../deploy/machines.js';
+import { enterMountNamespace } from '../e2e/mounts.js';
+import { NO_HTTPS } from '../e2e/https.js';
+import { CANNOT_RUN } from '../long/run.js';
+import { needsPackages } from '../python.js';
+import { getSeeds } from '../sim/seeds.js';
+import { install } from './install.js';
+
+/** In this week, both deploys overlap nothing. */
+const DEFAULT_SEED = '1';
+
+/** Each process and link of the week ends with the first process of these namespaces. */
+function runWeek(seed: number): boolean {
+  const apart = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
+  const prepare = 'ip link set lo up && mount -t tmpfs tmpfs /run && "$@"';
+  const week = [process.execPath, join(import.meta.dirname, 'week.js'), String(seed)];
+  const args = [...apart, 'sh', '-c', prepare, 'sh', ...week];
+  return spawnSync('unshare', args, { stdio: 'inherit' }).status === 0;
+}
+
+const missing =
+  Machines.missing() ||
+  (!existsSync('/usr/lib/postgresql') && 'postgresql is not installed') ||
+  NO_HTTPS ||
+  needsPackages('django.tasks', 'gunicorn', 'pip', 'psycopg').skip;
+if (missing) {
+  console.error(missing);
+  process.exit(CANNOT_RUN);
+}
+
+const seeds = getSeeds(process.env['SEEDS'] || DEFAULT_SEED);
+enterMountNamespace(import.meta.filename);
+await install();
+console.log(`installed in ${process.uptime().toFixed()} s`);
+for (const seed of seeds)
+  if (!runWeek(seed)) {
+    console.log(`To run this week again: make test-long ONLY=week SEEDS=${seed}`);
+    process.exitCode = 1;
+  }

@@ -1,0 +1,160 @@
+/** The bookshop on its cluster: how it is set up by its README, and how the judge looks at it. */
+import { execFile } from 'node:child_process';
+import { copyFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { sleep, systemClock } from '../../src/shared/clock.js';
+import { waitFor } from '../e2e/cluster.js';
+import {
+  addImage,
+  type Pebble,
+  type Reply,
+  startPebble,
+  TRAEFIK_SCRIPT,
+  writeApiCertificate,
+} from '../e2e/https.js';
+import { Cluster, NODES, OUTSIDE, PROXY_NODE } from './cluster.js';
+import { READERS } from './plan.js';
+import { MailServer, PaymentApi } from './providers.js';
+import { log } from './report.js';
+import { getScript, getScripts } from './readme.js';
+import {
+  type Evidence,
+  isComplete,
+  type Mails,
+  MAX_RECOVERY_MS,
+  type Orders,
+} from './verdict.js';
+import type { Visit } from './visitors.js';
+
+const SERVICES = ['db', 'web', 'mails', 'orders'];
+const POLL_MS = 500;
+/** It only catches hangs. */
+const HANG_MS = 5 * 60_000;
+
+/** Like `waitFor`, but light on the machine. An error counts as "not yet". */
+export function poll<T>(what: string, look: () => Promise<T | false>): Promise<T> {
+  let last = '';
+  const lookOnce = async (): Promise<T | false> => {
+    const found = await look().catch((error: Error) => {
+      last = error.message;
+      return false as const;
+    });
+    if (found === false) await sleep(systemClock, POLL_MS);
+    return found;
+  };
+  return waitFor(what, lookOnce, () => last, HANG_MS);
+}
+
+export class Site {
+  readonly cluster = new Cluster();
+  /** The name of the release that should serve. */
+  release = '1';
+  payments!: PaymentApi;
+  mailServer!: MailServer;
+  #pebble!: Pebble;
+
+  async start(): Promise<void> {
+    const { cluster } = this;
+    await cluster.start();
+    log('the cluster runs');
+    this.payments = new PaymentApi(OUTSIDE);
+    this.mailServer = new MailServer(OUTSIDE);
+    writeFileSync(join(cluster.home, 'payment-key'), this.payments.key);
+    await Promise.all([
+      this.#startProxy(),
+      cluster.run(getScript('Start the site').replace('https://pay.', 'http://pay.')),
+    ]);
+    // The judge has its own password, which is not rotated.
+    await this.run(`quorate services exec bookshop.db -- sh -c 'psql -h "$QUORATE_VOLUME_DB" -v ON_ERROR_STOP=1' <<END
+      create role judge login password 'judge' in role pg_read_all_data;
+      insert into bookshop_reader select 'reader-' || n || '@mail.example' from generate_series(1, ${READERS}) n;\nEND`);
+    await poll('the first page', async () => (await this.browse('/')).status === 200);
+  }
+
+  async #startProxy(): Promise<void> {
+    const { home, machines } = this.cluster;
+    writeApiCertificate(home, OUTSIDE);
+    const socket = join(machines.getFolder(PROXY_NODE, 'home'), 'docker.sock');
+    await addImage({ ...process.env, DOCKER_HOST: `unix://${socket}` }, home);
+    // Pebble ends with the namespace of this process.
+    this.#pebble = await startPebble(
+      { teardown: () => {} },
+      { address: PROXY_NODE },
+      home,
+      OUTSIDE,
+    );
+    await this.cluster.run(`export ACME_SERVER=${this.#pebble.url}\n${TRAEFIK_SCRIPT}`);
+  }
+
+  /** Sends a GET over HTTPS, or a POST if it has a form. */
+  browse(path: string, form?: URLSearchParams): Promise<Reply> {
+    const headers = {
+      'content-type': 'application/x-www-form-urlencoded',
+      'content-length': `${form}`.length,
+    };
+    const options = form ? { method: 'POST', headers, body: `${form}` } : {};
+    return this.#pebble.request(`https://books.example${path}`, options);
+  }
+
+  /** Runs commands of the operator in the site's folder. */
+  run(script: string): Promise<string> {
+    return this.cluster.run(script, 'bookshop');
+  }
+
+  get mails(): Mails {
+    return {
+      confirmations: this.mailServer.getArrivals('Your order'),
+      receipts: this.mailServer.getArrivals('Your receipt'),
+    };
+  }
+
+  async readOrders(database = 'postgres'): Promise<Orders> {
+    const url = `postgres://judge:judge@${NODES.join()}/${database}?connect_timeout=5`;
+    const args = [url, '-qAtXc', 'select id, state from bookshop_order'];
+    const { stdout } = await promisify(execFile)('psql', args);
+    return new Map(
+      [...stdout.matchAll(/(.+)\|(.+)/g)].map(([, id = '', state = '']) => [id, state]),
+    );
+  }
+
+  /** Gives the last orders time to complete. The verdict names those that do not. */
+  async readFinalOrders(visits: readonly Visit[]): Promise<Orders> {
+    const untilMs = performance.now() + MAX_RECOVERY_MS;
+    return poll('the orders', async () => {
+      const orders = await this.readOrders();
+      const isDone = visits.every(
+        (visit) => visit.failure || isComplete(visit, orders, this.mails),
+      );
+      return (isDone || performance.now() > untilMs) && orders;
+    });
+  }
+
+  /** Waits until each service has its healthy instances, and no others. */
+  async settle(): Promise<void> {
+    for (const name of SERVICES)
+      await poll(`bookshop.${name} to settle`, async () => {
+        const { counts, instances } = await this.cluster.client.services.get(`bookshop.${name}`);
+        if (counts.healthy === counts.desired && instances.length === counts.desired) return true;
+        throw new Error(JSON.stringify(instances));
+      });
+  }
+
+  /** Runs the nightly backup now, and restores its file into another database. */
+  async tryBackup(): Promise<Evidence['backup']> {
+    const { client, machines, home } = this.cluster;
+    const [backUp = '', restore = ''] = getScripts('Back up');
+    const startMs = performance.now();
+    const taskId = /bookshop\.backup\S+/.exec(await this.run(backUp))?.[0] ?? '';
+    const { state, nodeId } = await client.waitFor(taskId, { timeout: HANG_MS });
+    if (state !== 'succeeded') throw new Error(`the backup ${taskId} is ${state}`);
+    const lib = machines.getFolder(`10.0.0.${nodeId?.slice(1)}`, 'lib');
+    const folder = join(lib, `quorate/volumes/${nodeId}/bookshop.dumps/data`);
+    copyFileSync(
+      join(folder, readdirSync(folder).sort().at(-1) ?? ''),
+      join(home, 'bookshop/latest.dump'),
+    );
+    await this.run(restore);
+    return { startMs, orders: await this.readOrders('drill') };
+  }
+}

@@ -32,7 +32,6 @@ services:
     cwd: *release
     run: [.venv/bin/python, -m, gunicorn, bookshop.wsgi, --threads, '8', --bind, '0.0.0.0:${ports.http}']
     stopScope: main
-    replicas: 2
     dependsOn: [db]
     beforeRollout: { run: [.venv/bin/python, -m, django, migrate] }
     ports: [http]
@@ -43,15 +42,13 @@ services:
   # The workers wait for `web`, because their code needs its migration.
   mails:
     cwd: *release
-    run: [node_modules/.bin/quorate, worker, --handlers, quorate.django, --python, .venv/bin/python, --processes, '1']
-    replicas: 2
+    run: [node_modules/.bin/quorate, worker, --handlers, quorate.django, --python, .venv/bin/python, --processes, '2']
     dependsOn: [web]
     env: { <<: *django, QUORATE_TOKEN: { secret: WORKER_TOKEN } }
 
   orders:
     cwd: *release
     run: [node_modules/.bin/quorate, worker, --handlers, order.js]
-    replicas: 2
     dependsOn: [web]
     env:
       <<: *clients

@@ -30,7 +30,8 @@ services:
 
   web:
     cwd: *release
-    run: [.venv/bin/python, -m, gunicorn, bookshop.wsgi, --threads, '8', --bind, '0.0.0.0:${ports.http}']
+    # Without keep-alive, gunicorn cannot close a connection just as Traefik sends an order on it.
+    run: [.venv/bin/python, -m, gunicorn, bookshop.wsgi, --threads, '8', --keep-alive, '0', --bind, '0.0.0.0:${ports.http}']
     stopScope: main
     dependsOn: [db]
     beforeRollout: { run: [.venv/bin/python, -m, django, migrate] }

@@ -14,12 +14,13 @@ import { getSeeds } from '../sim/seeds.js';
 import { install } from './install.js';
 
 /** In this week, both deploys overlap nothing. */
-const DEFAULT_SEED = '1';
+const DEFAULT_SEED = '7';
 
 /** Each process and link of the week ends with the first process of these namespaces. */
 function runWeek(seed: number): boolean {
   const apart = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
-  const prepare = 'ip link set lo up && mount -t tmpfs tmpfs /run && "$@"';
+  // In the session of its caller, the mail server would share its processor time with other tests.
+  const prepare = 'ip link set lo up && mount -t tmpfs tmpfs /run && setsid --wait "$@"';
   const week = [process.execPath, join(import.meta.dirname, 'week.js'), String(seed)];
   const args = [...apart, 'sh', '-c', prepare, 'sh', ...week];
   return spawnSync('unshare', args, { stdio: 'inherit' }).status === 0;

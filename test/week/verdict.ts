@@ -94,8 +94,8 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
     'a deploy that overlaps nothing fails a request': alone
       .filter(({ spans }) => spans.every(({ name }) => isDeploy(name)))
       .flatMap((episode) =>
-        episode.visits.flatMap(({ failure }) =>
-          failure ? `${getTitle(episode)}: ${failure}` : [],
+        episode.visits.flatMap(({ failure, endMs }) =>
+          failure ? `${getTitle(episode)}: ${failure} at ${(endMs / 1000).toFixed(1)} s` : [],
         ),
       ),
     'a command that overlaps nothing has to be repeated': alone

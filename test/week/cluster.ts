@@ -59,7 +59,9 @@ export class Cluster {
     // The guide ends with this check, in which the login also learns of the later managers.
     await waitFor(
       'three managers',
-      async () => (await this.run('quorate managers --json')).match(/"role":"(leader|follower)"/g)?.length === 3,
+      async () =>
+        (await this.run('quorate managers --json')).match(/"role":"(leader|follower)"/g)?.length ===
+        3,
     );
     this.client = new QuorateClient({
       managers: ADDRESSES.map((address) => `https://${address}:7101`),

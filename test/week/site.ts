@@ -18,13 +18,7 @@ import { READERS } from './plan.js';
 import { MailServer, PaymentApi } from './providers.js';
 import { log } from './report.js';
 import { getScript, getScripts } from './readme.js';
-import {
-  type Evidence,
-  isComplete,
-  type Mails,
-  MAX_RECOVERY_MS,
-  type Orders,
-} from './verdict.js';
+import { type Evidence, isComplete, type Mails, MAX_RECOVERY_MS, type Orders } from './verdict.js';
 import type { Visit } from './visitors.js';
 
 const SERVICES = ['db', 'web', 'mails', 'orders'];

@@ -14,6 +14,7 @@ const CHANGES: readonly (readonly [file: string, text: string, changed: string])
     "    trial: option(text({}), { default: '', description: '', since: 4 }),\n    group: option(",
   ],
   ['package.json', '"version": "0.6.0"', '"version": "0.7.0"'],
+  ['python/quorate/__init__.py', '"0.6.0"', '"0.7.0"'],
 ];
 
 /** Makes a copy of this build that supports one more cluster version. Returns its folder. */
@@ -22,12 +23,14 @@ export function makeNextBuild(): string {
   const folder = join(root, '.out/next-build');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
-  // The bundle takes its Perl programs from src.
+  // The bundle takes its Perl programs from src, and its wheel from python.
   for (const part of [
     'package.json',
     'package-lock.json',
+    'LICENSE',
     'dist/.dashboard-meta.json',
     'src',
+    'python',
     'dist/src',
     'dist/raft',
     'dist/storage',

@@ -6,6 +6,7 @@ http:
       rule: Path(`/v1/discovery/traefik`)
       middlewares: [token]
       service: managers
+  # Any route that names token@file receives the token. Where others deploy too, use deploy/traefik.
   middlewares:
     token:
       headers:

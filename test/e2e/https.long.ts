@@ -62,9 +62,13 @@ async function startCluster(
       volumes,
       ...(secondNode ? [] : programs),
     ]),
-    // It lacks only the ports, and must not get the volume.
+    // It lacks only the ports, and must not get the volume. It reaches the managers over loopback,
+    // so without any --allow-port it would allow all ports.
     secondNode &&
-      startWorker(sitesNode, [...programs, '--allow', 'container', '--allow-network', 'host']),
+      startWorker(sitesNode, [
+        ...programs,
+        ...['--allow', 'container', '--allow-network', 'host', '--allow-port', '25'],
+      ]),
   ]);
   // The first preflight has no ports, so it may run on either node, which would pull the image.
   if (secondNode) await https.addImage(sitesNode);
@@ -118,8 +122,8 @@ async function checkSites(t: Test): Promise<void> {
   const { cluster, client, node, pebble, commands, run, deploy, readLog } = setup;
   await deploy('shop', '1');
   await run(...commands);
-  const { serial } = await untilServed(pebble, 'shop.example', '1');
   t.match(await client.volumes.get('traefik.certificates'), { nodeId: node.name });
+  const { serial } = await untilServed(pebble, 'shop.example', '1');
   t.match(await pebble.request('http://shop.example/cart?item=1'), {
     status: 301,
     headers: { location: 'https://shop.example/cart?item=1' },

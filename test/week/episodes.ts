@@ -8,7 +8,7 @@ import { log } from './report.js';
 import type { Site } from './site.js';
 import { CAUSES } from './troubles.js';
 import { type Episode, isComplete, measureRecovery, type Span } from './verdict.js';
-import type { Visit, Visitors } from './visitors.js';
+import { startViews, type Visit, type Visitors } from './visitors.js';
 
 /** The site serves again when it has accepted this many orders in a row. */
 const STREAK = 8;
@@ -54,7 +54,7 @@ async function isPaused({ cluster: { client } }: Site): Promise<boolean> {
 /** Waits until new orders are accepted, and then until those and all earlier ones are complete. */
 async function recover(site: Site, visitors: Visitors, spans: Span[]): Promise<Episode> {
   const endMs = Math.max(...spans.map((span) => span.endMs));
-  const episode = { spans, visits: [], recoveredMs: endMs, pausedMs: 0 };
+  const episode = { spans, requests: [], recoveredMs: endMs, pausedMs: 0 };
   const isAccepted = ({ failure }: Visit): boolean => failure === null;
   let due: Visit[] | null = null;
   const hasRecovered = async (): Promise<boolean> => {
@@ -90,12 +90,14 @@ export async function runEpisodes(
   const episodes: Episode[] = [];
   const running = new Map<Trouble, Promise<Span>>();
   let spans: Promise<Span>[] = [];
+  let stopViews: ReturnType<typeof startViews> | null = null;
   const endEpisode = async (next?: Trouble): Promise<void> => {
     const episode = await recover(site, visitors, await Promise.all(spans));
     // Instances that are still being replaced belong to the episode that has caused it.
     const neighbours = [...episode.spans.slice(-1), ...(next ? [next] : [])];
     if (neighbours.some(({ name }) => isDeploy(name))) await site.settle();
-    episodes.push({ ...episode, visits: await visitors.take() });
+    const requests = await Promise.all([visitors.take(), stopViews?.() ?? []]);
+    episodes.push({ ...episode, requests: requests.flat() });
     spans = [];
   };
   for (const trouble of plan) {
@@ -106,6 +108,9 @@ export async function runEpisodes(
       (usesApply(trouble.name) && [...running.keys()].some(({ name }) => usesApply(name)));
     while (mustWait()) await Promise.race(running.values());
     if (running.size === 0 && spans.length > 0) await endEpisode(trouble);
+    void stopViews?.();
+    const isLoneDeploy = spans.length === 0 && isDeploy(trouble.name);
+    stopViews = isLoneDeploy ? startViews((path) => site.browse(path)) : null;
     const span = cause(site, seed, trouble).finally(() => running.delete(trouble));
     running.set(trouble, span);
     spans.push(span);

@@ -8,7 +8,7 @@ export const log = (text: string): void =>
 
 function describeEpisode(episode: Episode): string {
   const { tookMs, backoffMs, pauseMs } = measureRecovery(episode);
-  const failures = episode.visits.flatMap(({ failure }) => failure ?? []);
+  const failures = episode.requests.flatMap(({ failure }) => failure ?? []);
   const kinds = [...new Set(failures)].map(
     (kind) => `, ${failures.filter((each) => each === kind).length} with ${kind}`,
   );
@@ -16,7 +16,7 @@ function describeEpisode(episode: Episode): string {
     `${getTitle(episode)}: recovered in ${toSeconds(tookMs)}`,
     backoffMs > 0 ? `, backoffs of up to ${toSeconds(backoffMs)}` : '',
     pauseMs > 0 ? `, a quarantine or pause of ${toSeconds(pauseMs)}` : '',
-    `; ${failures.length} of ${episode.visits.length} requests have failed${kinds.join('')}`,
+    `; ${failures.length} of ${episode.requests.length} requests have failed${kinds.join('')}`,
   ].join('');
 }
 

@@ -29,7 +29,7 @@ const GOOD: Evidence = {
 /** Its troubles last from 0 to 12 s. */
 const during = (names: TroubleName[], more: Partial<Episode>, repeats = 0): Partial<Evidence> => {
   const spans = names.map((name) => ({ name, startMs: 0, endMs: 12_000, repeats }));
-  return { episodes: [{ spans, visits: [], recoveredMs: 12_000, pausedMs: 0, ...more }] };
+  return { episodes: [{ spans, requests: [], recoveredMs: 12_000, pausedMs: 0, ...more }] };
 };
 
 const LATE = 'work regains its rate too late';
@@ -45,12 +45,12 @@ const CASES: readonly [change: Partial<Evidence>, fault: string | null][] = [
   [{ ledger: [] }, 'an order is marked as paid without a charge'],
   [{ receipts: new Map() }, 'a mail about an order is missing'],
   [{ confirmations: new Map() }, 'a mail about an order is missing'],
-  [during(['deploy'], { visits: [refused] }), 'a deploy that overlaps nothing fails a request'],
+  [during(['deploy'], { requests: [refused] }), 'a deploy that overlaps nothing fails a request'],
   [
-    during(['broken deploy'], { visits: [refused] }),
+    during(['broken deploy'], { requests: [refused] }),
     'a deploy that overlaps nothing fails a request',
   ],
-  [during(['deploy', 'reboot'], { visits: [refused] }, 1), null],
+  [during(['deploy', 'reboot'], { requests: [refused] }, 1), null],
   [during(['deploy'], {}, 1), 'a command that overlaps nothing has to be repeated'],
   [during(['reboot'], { recoveredMs: 42_000 }), null],
   [during(['reboot'], { recoveredMs: 42_001 }), LATE],

@@ -1,6 +1,6 @@
 /** Judges a week by what the visitors, the providers and the database have seen. */
 import { isDeploy, type TroubleName } from './plan.js';
-import type { Visit } from './visitors.js';
+import type { Outcome, Visit } from './visitors.js';
 
 export const MAX_RECOVERY_MS = 30_000;
 
@@ -15,7 +15,8 @@ export interface Span {
 /** Troubles that have followed each other without a break, and the recovery from them. */
 export interface Episode {
   readonly spans: readonly Span[];
-  readonly visits: readonly Visit[];
+  /** The orders, and during a deploy that overlaps nothing also views of a page. */
+  readonly requests: readonly Outcome[];
   /** When orders were accepted again, and all earlier ones were complete. */
   readonly recoveredMs: number;
   /** When a task was last seen in quarantine or waiting for a slowed node, or 0. */
@@ -94,7 +95,7 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
     'a deploy that overlaps nothing fails a request': alone
       .filter(({ spans }) => spans.every(({ name }) => isDeploy(name)))
       .flatMap((episode) =>
-        episode.visits.flatMap(({ failure, endMs }) =>
+        episode.requests.flatMap(({ failure, endMs }) =>
           failure ? `${getTitle(episode)}: ${failure} at ${(endMs / 1000).toFixed(1)} s` : [],
         ),
       ),

@@ -3,19 +3,46 @@ import { randomUUID } from 'node:crypto';
 import { DECLINED_CARD } from './providers.js';
 
 const INTERVAL_MS = 250;
+const VIEW_INTERVAL_MS = 40;
 
-export interface Visit {
+export interface Outcome {
+  readonly endMs: number;
+  /** Why the request has failed, or null if it has not. */
+  readonly failure: string | null;
+}
+
+/** An attempt to place an order. */
+export interface Visit extends Outcome {
   /** That of its order. */
   readonly id: string;
   readonly email: string;
   readonly isDeclined: boolean;
   readonly startMs: number;
-  readonly endMs: number;
-  /** Why the order was not accepted, or null if it was. */
-  readonly failure: string | null;
 }
 
-type Browser = (path: string, form: URLSearchParams) => Promise<{ readonly status: number }>;
+type Reply = Promise<{ readonly status: number }>;
+type Browser = (path: string, form?: URLSearchParams) => Reply;
+
+async function getOutcome(reply: Reply, expectedStatus: number): Promise<Outcome> {
+  const failure = await reply.then(
+    ({ status }) => (status === expectedStatus ? null : `status ${status}`),
+    (error: NodeJS.ErrnoException) => error.code ?? error.message,
+  );
+  return { endMs: performance.now(), failure };
+}
+
+/**
+ * Views the first page often enough to notice a short gap in a deploy, which orders would miss.
+ * Returns a function that stops, and resolves when all views have ended.
+ */
+export function startViews(browse: Browser): () => Promise<Outcome[]> {
+  const views: Promise<Outcome>[] = [];
+  const timer = setInterval(() => views.push(getOutcome(browse('/'), 200)), VIEW_INTERVAL_MS);
+  return () => {
+    clearInterval(timer);
+    return Promise.all(views);
+  };
+}
 
 export class Visitors {
   /** In the order of their ends. */
@@ -54,11 +81,8 @@ export class Visitors {
       card: isDeclined ? DECLINED_CARD : 'good',
     });
     const startMs = performance.now();
-    const failure = await browse('/orders', form).then(
-      ({ status }) => (status === 302 ? null : `status ${status}`),
-      (error: NodeJS.ErrnoException) => error.code ?? error.message,
-    );
-    const visit = { id, email, isDeclined, startMs, endMs: performance.now(), failure };
+    const outcome = await getOutcome(browse('/orders', form), 302);
+    const visit = { id, email, isDeclined, startMs, ...outcome };
     this.ended.push(visit);
     return visit;
   }

@@ -37,7 +37,8 @@ services:
     beforeRollout: { run: [.venv/bin/python, -m, django, migrate] }
     ports: [http]
     env: *django
-    healthCheck: { http: / }
+    # Django's CommonMiddleware would refuse a check that names the node's address.
+    healthCheck: { http: /, headers: { Host: '${DOMAIN}' } }
     route: { host: '${DOMAIN}' }
 
   # The workers wait for `web`, because their code needs its migration.

@@ -2,6 +2,8 @@ import os
 
 SECRET_KEY = os.environ["DJANGO_KEY"]
 ALLOWED_HOSTS = [os.environ["DOMAIN"]]
+# Traefik ends TLS. If Django took a request for plain HTTP, its check against CSRF would refuse it.
+SECURE_PROXY_SSL_HEADER = ("HTTP_X_FORWARDED_PROTO", "https")
 INSTALLED_APPS = ["bookshop"]
 ROOT_URLCONF = "bookshop.urls"
 TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}]

@@ -5,6 +5,7 @@ from django.http import HttpResponse
 from django.shortcuts import get_object_or_404, redirect, render
 from django.tasks import default_task_backend
 from django.views.decorators.http import require_POST
+from quorate import QuorateError
 
 from .models import PRICES, Order, Reader
 from .tasks import send_confirmation
@@ -35,7 +36,12 @@ def place_order(request):
     if data["newsletter"]:
         Reader.objects.get_or_create(email=order.email)
     payment = {"id": str(order.id), "cents": order.cents, "card": data["card"]}
-    default_task_backend.client.submit("order", payment, id=f"order-{order.id}")
+    try:
+        default_task_backend.client.submit("order", payment, id=f"order-{order.id}")
+    except QuorateError as error:
+        if error.code != "taskConflict":
+            raise
+        return HttpResponse('This order has another card. <a href="/">Place a new one.</a>\n', status=409)
     send_confirmation.enqueue(str(order.id))
     return redirect("order", order.id)
 

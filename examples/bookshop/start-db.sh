@@ -11,4 +11,6 @@ if [ ! -e data ]; then
   mv new data
   sync .
 fi
+# An upgrade of Debian adds a newer server, which cannot read these files.
+PATH=/usr/lib/postgresql/$(cat data/PG_VERSION)/bin:$PATH
 exec postgres -D data -h '*' -p "$QUORATE_PORT_SQL" -k "$PWD" -c unix_socket_permissions=0700

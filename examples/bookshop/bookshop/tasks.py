@@ -1,8 +1,9 @@
 from concurrent.futures import ThreadPoolExecutor
+from smtplib import SMTPRecipientsRefused
 
 from django.core.mail import send_mail
 from django.tasks import task
-from quorate import set_process_concurrency
+from quorate import NonRetryableError, set_process_concurrency
 
 from .models import Order, Reader
 
@@ -25,7 +26,13 @@ def send_receipt(order_id):
 
 @task(priority=-10)
 def send_newsletter(number, email):
-    send_mail(f"Newsletter {number}", "We have new books.", None, [email])
+    try:
+        send_mail(f"Newsletter {number}", "We have new books.", None, [email])
+    except SMTPRecipientsRefused as error:
+        # Every list has dead addresses. A code from 500 on is final.
+        if all(code >= 500 for code, _ in error.recipients.values()):
+            raise NonRetryableError(str(error)) from error
+        raise
 
 
 @task

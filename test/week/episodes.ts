@@ -3,7 +3,7 @@
  * and the site must recover before the next begins.
  */
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { isDeploy, type Trouble, usesApply } from './plan.js';
+import { isDeploy, type Trouble, isRollout } from './plan.js';
 import { log } from './report.js';
 import type { Site } from './site.js';
 import { CAUSES } from './troubles.js';
@@ -105,7 +105,7 @@ export async function runEpisodes(
     await Promise.race([Promise.all(spans), ...delay]);
     const mustWait = (): boolean =>
       running.size === 2 ||
-      (usesApply(trouble.name) && [...running.keys()].some(({ name }) => usesApply(name)));
+      (isRollout(trouble.name) && [...running.keys()].some(({ name }) => isRollout(name)));
     while (mustWait()) await Promise.race(running.values());
     if (running.size === 0 && spans.length > 0) await endEpisode(trouble);
     void stopViews?.();

@@ -32,8 +32,8 @@ const MAX_DELAY_MS = 20_000;
 
 export const isDeploy = (name: TroubleName): boolean => name.endsWith('deploy');
 
-/** Whether it runs `quorate apply`. An operator does not run two of these at once. */
-export const usesApply = (name: TroubleName): boolean =>
+/** Whether it replaces all services of the release. An operator does not run two of these at once. */
+export const isRollout = (name: TroubleName): boolean =>
   isDeploy(name) || name === 'password rotation';
 
 export function planWeek(seed: number): Trouble[] {

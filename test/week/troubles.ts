@@ -39,8 +39,8 @@ function copyRelease(from: string, to: string): string {
   return join(target, 'bookshop');
 }
 
-const getCommands = (heading: string, release: string): string =>
-  getScript(heading).replace(/RELEASE=\d+/, `RELEASE=${release}`);
+const getDeployScript = (release: string): string =>
+  getScript('Deploy a release').replace(/RELEASE=\d+/, `RELEASE=${release}`);
 
 /** When a trouble's function resolves, the trouble has ended. */
 export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = {
@@ -56,7 +56,7 @@ export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = 
       join(folder, 'models.py'),
       'Order.add_to_class("note", models.TextField(null=True))\n',
     );
-    await operate(getCommands('Deploy a release', release));
+    await operate(getDeployScript(release));
     site.release = release;
     await poll('the new page', async () => (await site.browse('/')).body.includes(release));
   },
@@ -67,11 +67,10 @@ export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = 
     const file = choose(['wsgi.py', 'migrations/0003_broken.py']);
     note(`${file} is broken`);
     writeFileSync(join(folder, file), 'import misspelt\n');
-    await operate(getCommands('Deploy a release', release), /rolled back/);
+    await operate(getDeployScript(release), /rolled back/);
   },
 
-  'password rotation': ({ site, operate }) =>
-    operate(getCommands('Rotate the password', site.release)),
+  'password rotation': ({ operate }) => operate(getScript('Rotate the password')),
 
   'database restart': ({ operate }) => operate('quorate services restart bookshop.db'),
 

@@ -1,8 +1,9 @@
 from concurrent.futures import ThreadPoolExecutor
+from hashlib import sha256
 from smtplib import SMTPRecipientsRefused
 
 from django.core.mail import send_mail
-from django.tasks import task
+from django.tasks import default_task_backend, task
 from quorate import NonRetryableError, set_process_concurrency
 
 from .models import Order, Reader
@@ -37,10 +38,21 @@ def send_newsletter(number, email):
 
 @task
 def publish_newsletter(number):
-    """Enqueues a mail for each reader. A second attempt repeats at most 100 of them."""
+    """Submits a mail for each reader. Another attempt continues, and submits none twice."""
+
+    def submit(email):
+        # Django's `enqueue` takes no id, so it would create a second task.
+        default_task_backend.client.submit(
+            send_newsletter.module_path,
+            {"args": [number, email]},
+            id=f"newsletter-{number}-{sha256(email.encode()).hexdigest()}",
+            queue=send_newsletter.queue_name,
+            priority=send_newsletter.priority,
+        )
+
     waiting = Reader.objects.filter(last_newsletter__lt=number).order_by("email")
-    # Each `enqueue` waits for the managers' disks, so several run at once.
+    # Each submit waits for the managers' disks, so several run at once.
     with ThreadPoolExecutor(10) as threads:
         while emails := list(waiting.values_list("email", flat=True)[:100]):
-            list(threads.map(lambda email: send_newsletter.enqueue(number, email), emails))
+            list(threads.map(submit, emails))
             Reader.objects.filter(email__in=emails).update(last_newsletter=number)

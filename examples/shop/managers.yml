@@ -4,13 +4,7 @@ http:
     managers:
       entryPoints: [managers]
       rule: Path(`/v1/discovery/traefik`)
-      middlewares: [token]
       service: managers
-  # Any route that names token@file receives the token. Where others deploy too, use deploy/traefik.
-  middlewares:
-    token:
-      headers:
-        customRequestHeaders: { Authorization: 'Bearer {{ env "TOKEN" }}' }
   services:
     managers:
       loadBalancer:

@@ -60,16 +60,8 @@ services:
   traefik:
     #> image: ${IMAGE}
     #> network: host
-    run:
-      - traefik
-      - --global.checkNewVersion=false
-      - --entryPoints.web.address=:${ports.web}
-      - --entryPoints.web.asDefault=true
-      - --entryPoints.managers.address=127.0.0.2:7100
-      - --ping.entryPoint=web
-      - --providers.file.filename=${files.dir}/etc/managers.yml
-      - --providers.http.endpoint=http://127.0.0.2:7100/v1/discovery/traefik
-      - --providers.http.pollInterval=1s
+    # A flag would show the token to every user of the node, and Traefik does not mix flags with variables.
+    run: [sh, -c, 'TRAEFIK_PROVIDERS_HTTP_HEADERS_AUTHORIZATION="Bearer $TOKEN" exec traefik']
     files:
       - { target: /etc/managers.yml, source: ./managers.yml }
       - { target: /etc/quorate.pem, secret: SHOP_CA }
@@ -79,6 +71,14 @@ services:
       PATH: *path
       MANAGERS: ${QUORATE_MANAGERS}
       TOKEN: { secret: SHOP_METRICS_TOKEN }
+      TRAEFIK_GLOBAL_CHECKNEWVERSION: 'false'
+      TRAEFIK_ENTRYPOINTS_WEB_ADDRESS: :${ports.web}
+      TRAEFIK_ENTRYPOINTS_WEB_ASDEFAULT: 'true'
+      TRAEFIK_ENTRYPOINTS_MANAGERS_ADDRESS: 127.0.0.2:7100
+      TRAEFIK_PING_ENTRYPOINT: web
+      TRAEFIK_PROVIDERS_FILE_FILENAME: ${files.dir}/etc/managers.yml
+      TRAEFIK_PROVIDERS_HTTP_ENDPOINT: http://127.0.0.2:7100/v1/discovery/traefik
+      TRAEFIK_PROVIDERS_HTTP_POLLINTERVAL: 1s
     healthCheck: { http: /ping }
     shutdownDelay: 0s
     update: *update

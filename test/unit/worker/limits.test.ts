@@ -1,5 +1,6 @@
 /** Memory and CPU limits, of the worker itself and of its programs. */
 import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import {
   existsSync,
   mkdirSync,
@@ -8,7 +9,7 @@ import {
   rmdirSync,
   writeFileSync,
 } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
@@ -258,4 +259,22 @@ slow.test('real control groups limit programs to the resources that they request
   await waitUntil('it is gone', () => !isRunning(host.pid as number));
   new CgroupLimits(systemClock, { cgroups: places });
   await waitUntil('its groups are removed', () => groups().length === 0);
+
+  // A worker in another PID namespace seems to be gone, but its groups stay in use.
+  const foreign = join(service.memory, 'quorate-1.1-1', 'attempt-1-1');
+  mkdirSync(foreign, { recursive: true });
+  const program = spawn('sleep', ['600']);
+  writeFileSync(join(foreign, 'cgroup.procs'), String(program.pid));
+  const timers: (() => void)[] = [];
+  const after = (_: number, callback: () => void) => {
+    timers.push(callback);
+    return { cancel() {} };
+  };
+  new CgroupLimits({ ...systemClock, after }, { cgroups: places }).close();
+  t.equal(timers.length, 1, 'it has tried to remove them');
+  timers.pop()?.();
+  t.equal(timers.length, 0, 'they do not keep the process of a closed worker alive');
+  program.kill('SIGKILL');
+  await once(program, 'exit');
+  for (const directory of [foreign, dirname(foreign)]) rmdirSync(directory);
 });

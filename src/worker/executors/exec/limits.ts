@@ -233,17 +233,20 @@ export class CgroupLimits {
         const [, processKey] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
         return processKey !== undefined && !isAlive(processKey);
       });
-      if (remaining.length > 0)
-        this.#remove(remaining.flatMap((name) => withChildren(join(parent, name))));
+      const directories = remaining.flatMap((name) => withChildren(join(parent, name)));
+      this.#remove(directories, REMOVE_TRIES, true);
     }
   }
 
-  /** The kernel refuses to remove a group that has processes, so this tries again. */
-  #remove(directories: readonly string[], tries = REMOVE_TRIES): void {
+  /**
+   * The kernel refuses to remove a group that has processes, so this tries again. After `close`,
+   * orphans are left to the next worker, because the tries would delay the end of this process.
+   */
+  #remove(directories: readonly string[], tries = REMOVE_TRIES, areOrphans = false): void {
     const remaining = directories.filter((directory) => !removeGroup(directory));
     if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
-    if (remaining.length > 0 && tries > 1)
-      this.#clock.after(REMOVE_MS, () => this.#remove(remaining, tries - 1));
+    if (remaining.length > 0 && tries > 1 && !(areOrphans && this.#closed))
+      this.#clock.after(REMOVE_MS, () => this.#remove(remaining, tries - 1, areOrphans));
   }
 }
 

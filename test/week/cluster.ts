@@ -18,7 +18,7 @@ export const OUTSIDE = '10.0.0.100';
 /** The exit code of a process after SIGKILL. */
 const KILLED = 137;
 
-/** This process reaches its files and its second socket. Only Docker gets control groups, which the machines would share. */
+/** This process reaches its files and its second socket. Docker expects control groups at their usual path. */
 const START_DOCKER: Typed = {
   on: PROXY_NODE,
   command: `setsid unshare --mount sh -c 'mount --rbind ${CGROUPS} /sys/fs/cgroup && exec dockerd --bridge=none --iptables=false --ip6tables=false -H unix:///run/docker.sock -H unix://$HOME/docker.sock --data-root $HOME/docker' >> docker.log 2>&1 &

@@ -97,9 +97,10 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   // Thousands of timers that end together take several batches.
   if (queues.hasDueBacklog || (queues.throttledGroups.first?.wakeAt ?? nowMs + 1) <= nowMs) return;
   const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
-  for (const task of tasks)
+  for (const task of tasks as readonly TaskEntry[])
     if (task.status.state === 'pending')
-      counted[findHold(state, task as TaskEntry, nowMs)?.reason ?? getNodeReason(state, task)]--;
+      // As in a task's `pendingReason`, its class decides why no node takes it.
+      counted[findHold(state, task, nowMs)?.reason ?? getNodeReason(state, task.schedulingClass)]--;
   for (const [reason, excess] of Object.entries(counted))
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }

@@ -75,6 +75,8 @@ const CHURN = `
     bytes = Math.max(bytes, getHeapSpaceStatistics().find((each) => each.space_name === 'new_space').space_size);
   }
   console.log(bytes >> 20);`;
+/** With concurrent marking, the sizes depend on how much processor time the collector's threads get. */
+const UNTIMED_GC = ['--no-incremental-marking', '--single-threaded-gc'];
 
 for (const release of NODES) {
   const isOwn = process.version.startsWith(`v${release}.`);
@@ -85,7 +87,7 @@ for (const release of NODES) {
     { skip },
     async (t) => {
       const churn = (NODE_OPTIONS: string) =>
-        run(join(bin as string, 'node'), ['--input-type=module', '-e', CHURN], {
+        run(join(bin as string, 'node'), [...UNTIMED_GC, '--input-type=module', '-e', CHURN], {
           env: { NODE_OPTIONS },
         });
       const { stdout, stderr } = await churn('--max-old-space-size=2048');

@@ -55,8 +55,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     'a wait ends while a step runs',
   );
   t.equal(await client.run('races', null), 'timer', 'a suspension that came too early is ended');
-  // On a busy machine, the start of a thread can take seconds.
-  const limits = { timeout: '10s', stopTimeout: '2s', maxAttempts: 1 };
+  const limits = { timeout: '3s', stopTimeout: '2s', maxAttempts: 1 };
   if (!isQuick)
     t.equal(await client.run('hangs', null, limits), 'timedOut', 'its thread had to be ended');
   await client.queues.upsert('retries', { rateLimit: { max: 10, per: '1s' } });

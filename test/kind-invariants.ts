@@ -1,5 +1,5 @@
 import { holdsTask } from '../src/cluster/codec/records.js';
-import { findHold } from '../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import { ALL_TASKS } from '../src/cluster/state/queues/paused.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { invariant } from '../src/model/invariant.js';
@@ -37,7 +37,11 @@ export function checkKinds(state: ClusterState): void {
       task.status.state === 'pending' &&
       !paused.has(ALL_TASKS)
     )
-      invariant(findHold(state, task, nowMs) === null, 'no queue holds back an instance', id);
+      invariant(
+        findStartBlocker(state, task, nowMs) === null,
+        'no queue holds back an instance',
+        id,
+      );
   }
   for (const { name, counts } of queues.byName.values())
     invariant(

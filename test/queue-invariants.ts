@@ -11,7 +11,7 @@ import {
   QUEUE_BYTES,
 } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { findHold } from '../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import { queueView } from '../src/cluster/queries/queues.js';
 import { invariant } from '../src/model/invariant.js';
 import { groupSeqOf, type Task } from '../src/model/model.js';
@@ -100,7 +100,9 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   for (const task of tasks as readonly TaskEntry[])
     if (task.status.state === 'pending')
       // As in a task's `pendingReason`, its class decides why no node takes it.
-      counted[findHold(state, task, nowMs)?.reason ?? getNodeReason(state, task.schedulingClass)]--;
+      counted[
+        findStartBlocker(state, task, nowMs)?.reason ?? getNodeReason(state, task.schedulingClass)
+      ]--;
   for (const [reason, excess] of Object.entries(counted))
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }

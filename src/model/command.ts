@@ -89,7 +89,7 @@ type CommandBody =
       readonly type: 'registerNode';
       readonly nodeId: NodeId;
       readonly incarnation: string;
-      readonly held: readonly HeldAttempt[];
+      readonly held: readonly LocalAttempt[];
       /** When all managers were last down, if the leader is the first since then. */
       readonly outageAt?: ClusterTime;
       /** Set on a reconnect, so that the worker does not take the node from a newer one. */
@@ -317,7 +317,7 @@ export interface Subject {
 export type Deadline = 'startDeadline' | 'deadline';
 
 /** An attempt that a worker holds. */
-export interface HeldAttempt {
+export interface LocalAttempt {
   readonly taskId: TaskId;
   readonly epoch: Epoch;
 }
@@ -403,7 +403,7 @@ export type Outcome =
   | {
       readonly code: 'registered';
       readonly session: Session;
-      readonly keep: readonly HeldAttempt[];
+      readonly keep: readonly LocalAttempt[];
       readonly revision: Revision;
     }
   | {

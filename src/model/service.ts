@@ -262,7 +262,7 @@ export interface Preflight {
 }
 
 /** A new version is held for its dependencies, then its preflights, and then its `beforeRollout`. */
-export interface VersionHold {
+export interface RolloutGate {
   /** The version that is kept running meanwhile, or null. */
   readonly previous: number | null;
   /** Its `beforeRollout` task, or null before that is submitted. If it has finished, it has failed. */
@@ -291,7 +291,7 @@ export interface ServiceVersion {
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
   /** A version that has one has never had an instance. */
-  readonly hold?: VersionHold;
+  readonly hold?: RolloutGate;
   /** How often in a row its instances have missed their deadline to start, and when last. */
   readonly lateStarts?: { readonly count: number; readonly at: ClusterTime };
 }

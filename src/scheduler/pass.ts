@@ -37,7 +37,7 @@ import type {
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
-import { findQueueHold } from '../cluster/state/queues/holds.js';
+import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
@@ -147,7 +147,7 @@ export class Pass {
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
       // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
-      else if (findQueueHold(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
+      else if (findQueueBlocker(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
         classes.hold(queue);
     }
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;

@@ -6,7 +6,7 @@ import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { ClassIndex } from './order/class-index.js';
 import { FirmReservations, withReserved } from './room/firm-reservations.js';
-import { canExpire, isWholeNode, listHeldRoom } from './room/held-room.js';
+import { canExpire, isWholeNode, listReservedCapacity } from './room/reserved-capacity.js';
 import { FirstWriters } from './room/first-writers.js';
 import { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
@@ -209,7 +209,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       this.#offers.update(node, inFlight, nowMs);
       this.#changedNodes.delete(node);
       const freeSlots = known?.values[SLOTS] ?? 0;
-      const held = listHeldRoom(node, this.reservations, nowMs);
+      const held = listReservedCapacity(node, this.reservations, nowMs);
       if (held.some(canExpire)) this.#expiring.add(node);
       else this.#expiring.delete(node);
       const load = withReserved(inFlight, this.reservations.firm.on(node));

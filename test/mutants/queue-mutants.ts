@@ -21,7 +21,7 @@ export const QUEUES: readonly Mutant[] = [
   mutant(
     'apply-trusts-concurrency',
     'only the scheduler checks the concurrency of a queue',
-    'src/cluster/state/queues/holds.ts',
+    'src/cluster/state/queues/start-blockers.ts',
     'active >= settings.concurrency',
     'active > settings.concurrency',
     unit('retried tasks obey the concurrency of their '),

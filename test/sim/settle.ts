@@ -1,4 +1,4 @@
-import { hasFailedWhileHeld } from '../../src/cluster/queries/version-holds.js';
+import { hasFailedWhileHeld } from '../../src/cluster/queries/rollout-gates.js';
 import { getVersion } from '../../src/model/service.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';

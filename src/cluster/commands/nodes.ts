@@ -4,7 +4,7 @@ import { markNode, markNodeRemoved } from '../state/dirty-set.js';
 import { recountHandlers } from '../state/fit.js';
 import { advanceRates, removeRates } from './health.js';
 import { rateDueAt } from '../state/health.js';
-import type { Command, HeldAttempt, Outcome, CommandOf } from '../../model/command.js';
+import type { Command, LocalAttempt, Outcome, CommandOf } from '../../model/command.js';
 import { session, parseBootId, parseWorkerId } from '../../model/ids.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
@@ -135,8 +135,8 @@ function endMissingAttempts(
   context: ApplyContext,
   node: NodeEntry,
   { incarnation, held, outageAt }: RegisterCommand,
-): HeldAttempt[] {
-  const keep: HeldAttempt[] = [];
+): LocalAttempt[] {
+  const keep: LocalAttempt[] = [];
   const kept = new Set<string>();
   for (const { taskId, epoch } of held) {
     const task = node.assigned.get(taskId);

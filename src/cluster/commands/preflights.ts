@@ -1,6 +1,6 @@
 import type { TaskId } from '../../model/ids.js';
 import { getVersion, type Preflight, type Service, toPreflightSpec } from '../../model/service.js';
-import { findPreflightChange } from '../queries/version-holds.js';
+import { findPreflightChange } from '../queries/rollout-gates.js';
 import type { ApplyContext } from '../state/state.js';
 import { putService } from './rollouts.js';
 import { addTask, cancel } from './tasks.js';

@@ -27,7 +27,7 @@ import {
   observeAll,
   runsTheSame,
 } from '../queries/services.js';
-import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/version-holds.js';
+import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/rollout-gates.js';
 import { findUnresolved } from '../queries/addresses.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished, findSlot } from '../state/finished.js';

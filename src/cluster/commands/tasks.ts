@@ -53,7 +53,7 @@ import {
   type FullSpec,
 } from '../../model/model.js';
 import { dequeue, dueAt, waitsSinceMs } from '../state/queue.js';
-import { findHold } from '../state/queues/holds.js';
+import { findStartBlocker } from '../state/queues/start-blockers.js';
 import { enqueueUnlessBlocked, settleLinkedTasks } from '../state/unique-keys.js';
 import type { ClusterState, NodeEntry, TaskEntry, ApplyContext } from '../state/state.js';
 import { createTask, withOptions } from '../../model/spec.js';
@@ -297,7 +297,7 @@ export function assign(
       task !== undefined &&
       node !== undefined &&
       task.status.state === 'pending' &&
-      findHold(state, task, state.nowMs) === null &&
+      findStartBlocker(state, task, state.nowMs) === null &&
       canPlace(node, task.schedulingClass);
     const mayStart =
       fits &&

@@ -8,7 +8,7 @@ import { isOverdue } from '../state/deadlines.js';
 import type { NodeEntry, NodeLoad, TaskEntry } from '../state/entries.js';
 import { addUsage, copyLoad } from '../state/fit.js';
 import { findKeptRoom } from '../state/kept-room.js';
-import { findHold } from '../state/queues/holds.js';
+import { findStartBlocker } from '../state/queues/start-blockers.js';
 import type { ClusterState } from '../state/state.js';
 import { countDesired, observeAll } from './services.js';
 
@@ -22,7 +22,7 @@ export const rankOf = ({
 /** Whether the task is pending, and no time, limit or other task holds it back. */
 export const needsOnlyRoom = (state: ClusterState, task: TaskEntry, nowMs: ClusterTime): boolean =>
   task.status.state === 'pending' &&
-  findHold(state, task, nowMs) === null &&
+  findStartBlocker(state, task, nowMs) === null &&
   !isOverdue(task, nowMs);
 
 /**

@@ -9,7 +9,7 @@ import {
 import { toWallTime } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { GroupEntry, HaltEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
-import { findHold, findQueueHold } from '../state/queues/holds.js';
+import { findStartBlocker, findQueueBlocker } from '../state/queues/start-blockers.js';
 import { ALL_SERVICES, ALL_TASKS, isPaused } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
 
@@ -77,7 +77,7 @@ function countReasons(
   const { pending, scheduled, backoff, suspended } = queue.counts;
   const dependency = pending - scheduled - backoff - suspended - queue.due.size;
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
-  const hold = findQueueHold(state, queue, nowMs);
+  const hold = findQueueBlocker(state, queue, nowMs);
   if (hold !== null) return { ...reasons, [hold.reason]: queue.due.size };
   const nodeReason = (of: SchedulingClass) =>
     isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
@@ -91,7 +91,7 @@ function countReasons(
   if (quarantined > 0)
     for (const task of state.queues.quarantined.items)
       if (task.schedulingClass.queueEntry === queue)
-        reasons[findHold(state, task, nowMs)?.reason ?? nodeReason(task.schedulingClass)]++;
+        reasons[findStartBlocker(state, task, nowMs)?.reason ?? nodeReason(task.schedulingClass)]++;
   return reasons;
 }
 

@@ -1,6 +1,6 @@
 import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
 import { urgentFirst } from '../../cluster/state/queues/groups.js';
-import { findQueueHold } from '../../cluster/state/queues/holds.js';
+import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { countBefore, firstUngrouped } from '../../cluster/state/walk.js';
 import { groupSeqOf, placeOf, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -43,7 +43,7 @@ export function findCompetition(
   for (const other of state.queues.active) {
     if (!isJob(other.options)) continue;
     const isSameQueue = other.queue === own.queue;
-    if (!isSameQueue && findQueueHold(state, other.queueEntry, nowMs) !== null) continue;
+    if (!isSameQueue && findQueueBlocker(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
     if (isSameQueue && group === '') position += countBefore(other, priority, placeOf(task));
     for (const each of lanes?.get(other)?.due.items ?? []) if (goesFirst(each, task)) position++;

@@ -3,7 +3,11 @@ import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/a
 import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { summarizeError } from '../../model/error-text.js';
-import { findHold, findSpentQuota, type Hold } from '../../cluster/state/queues/holds.js';
+import {
+  findStartBlocker,
+  findSpentQuota,
+  type StartBlocker,
+} from '../../cluster/state/queues/start-blockers.js';
 import { findCompetition } from './competition.js';
 import { findPendingReason } from './pending-reason.js';
 import type { Scheduler } from '../scheduler.js';
@@ -17,7 +21,7 @@ import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import type { Requirements } from '../../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import {
-  describeHeldRoom,
+  describeReservedCapacity,
   formatHolder,
   formatAmount,
   formatConstraint,
@@ -28,7 +32,7 @@ import {
   findObstacles,
   findQuarantineObstacle,
 } from './filters.js';
-import { listHeldAgainst, listHeldRoom } from '../room/held-room.js';
+import { listHeldAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
 import { formatDuration } from '../../model/durations.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
@@ -123,7 +127,7 @@ function judge(
     reasons.unshift(NOT_CONNECTED);
   const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
   for (const held of listHeldAgainst(state, task, node, scheduler?.reservations ?? null, nowMs))
-    reasons.push(...describeHeldRoom(held, node, task, { queue: canSee, service }));
+    reasons.push(...describeReservedCapacity(held, node, task, { queue: canSee, service }));
   const obstacle = findQuarantineObstacle(state, node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
   if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
@@ -166,7 +170,7 @@ function findReservations(
   if (scheduler === null) return [];
   const { reservations, state } = scheduler;
   return [...state.nodes.values()].flatMap((node) => {
-    const own = listHeldRoom(node, reservations, nowMs).filter(
+    const own = listReservedCapacity(node, reservations, nowMs).filter(
       (held) => 'holder' in held && held.holder.id === task.id,
     );
     return [...own, ...listHeldAgainst(state, task, node, reservations, nowMs)].flatMap((held) => {
@@ -320,7 +324,7 @@ function pendingSummary(
     sentences.push(
       `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
-  const hold = findHold(state, position, nowMs);
+  const hold = findStartBlocker(state, position, nowMs);
   if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
   const quota = hold?.reason === 'limit' ? findSpentQuota(position, nowMs) : null;
   if (quota !== null)
@@ -379,7 +383,7 @@ function pendingSummary(
 
 function describeLimit(
   task: Task,
-  { limit, until, ahead }: Hold,
+  { limit, until, ahead }: StartBlocker,
   time: ExplainContext['time'],
 ): string {
   const end = until === null ? '' : ` until ${time(until)}`;
@@ -466,7 +470,7 @@ function advice(
   const queue = schedulingQueueOf(task);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
-  const hold = findHold(state, position, nowMs);
+  const hold = findStartBlocker(state, position, nowMs);
   if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
   else if (hold?.limit === 'postponed' || hold?.limit === 'groupPostponed')
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);

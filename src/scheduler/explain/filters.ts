@@ -17,7 +17,7 @@ import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { HeldRoom } from '../room/held-room.js';
+import type { ReservedCapacity } from '../room/reserved-capacity.js';
 import { parsePortKind } from '../../model/service.js';
 import { findOutOfScope } from '../../model/scope.js';
 import { invariant } from '../../model/invariant.js';
@@ -286,8 +286,8 @@ export const formatHolder = (
     : `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
 
 /** Says for which work the room is held that the task would need, and why. */
-export function describeHeldRoom(
-  held: HeldRoom,
+export function describeReservedCapacity(
+  held: ReservedCapacity,
   node: NodeEntry,
   task: Task,
   canSee: { queue(name: string): boolean; service: CanSeeService },

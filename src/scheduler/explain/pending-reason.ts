@@ -1,7 +1,7 @@
 import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { getNodeReason } from '../../cluster/queries/avoid.js';
 import { canEverRun } from '../../cluster/queries/volumes.js';
-import { findHold } from '../../cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import type { PendingReason } from '../../model/queue.js';
@@ -18,7 +18,7 @@ export function findPendingReason(
   const task = state.tasks.get(id);
   if (task?.status.state !== 'pending') return null;
   const { schedulingClass } = task;
-  const hold = findHold(state, task, nowMs);
+  const hold = findStartBlocker(state, task, nowMs);
   if (hold !== null) return hold.reason;
   const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
   return isFeasible ? getNodeReason(state, schedulingClass) : 'noSuchNode';

@@ -2,7 +2,7 @@ import { hasInstances } from '../../cluster/queries/services.js';
 import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
 import { couldRun, excludesNode } from '../../cluster/queries/avoid.js';
 import { findJob, findQuarantinedTask, canEverFit, canPlace } from '../../cluster/state/fit.js';
-import { findHold } from '../../cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Task } from '../../model/model.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -50,7 +50,7 @@ export function planQuarantined(
     if (
       inFlight.assigns(task) ||
       unavailable.has(schedulingClass) ||
-      findHold(state, task, nowMs) !== null
+      findStartBlocker(state, task, nowMs) !== null
     )
       continue;
     const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(

@@ -30,7 +30,7 @@ import { getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeEntry, Requirements } from '../../cluster/state/entries.js';
 import { excludesNode } from '../../cluster/queries/avoid.js';
 import { canPlace, hasKeptRoom, NO_LOAD } from '../../cluster/state/fit.js';
-import { findHold } from '../../cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
@@ -312,7 +312,7 @@ export class Reservations {
       sameRequirements(task, spec) &&
       !this.#inFlight.assigns(task) &&
       !excludesNode(this.#state, task, indexed.node) &&
-      findHold(this.#state, task, this.#nowMs) === null
+      findStartBlocker(this.#state, task, this.#nowMs) === null
     );
   }
 

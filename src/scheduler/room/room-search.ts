@@ -21,7 +21,7 @@ import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { withReserved } from './firm-reservations.js';
-import { isWholeNode, listHeldRoom } from './held-room.js';
+import { isWholeNode, listReservedCapacity } from './reserved-capacity.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 import type { Reservations } from './reservations.js';
 import { type Candidate, chooseVictims, createLossMeter, sumLoss } from './victims.js';
@@ -116,7 +116,7 @@ export class RoomSearch {
     const { state, inFlight, reservations, isConnected } = this.#context;
     if (!canEverFit(node, task) || isPausedFor(state, task, node) || isPaced(state, task, node))
       return null;
-    const held = listHeldRoom(node, reservations, this.#nowMs);
+    const held = listReservedCapacity(node, reservations, this.#nowMs);
     const isReserved = held.some(
       (each) =>
         each.reason === 'largeTask' &&

@@ -8,9 +8,9 @@ import {
   observeAll,
 } from '../../cluster/queries/services.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
-import { describeVersionHold } from '../../cluster/queries/version-holds.js';
+import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
 import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/fit.js';
-import { findHold } from '../../cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
@@ -165,7 +165,7 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
 }
 
 function heldVersion({ state, service }: Situation): string | null {
-  return describeVersionHold(state, service);
+  return describeRolloutGate(state, service);
 }
 
 function awaitedMember({ state, service: { id, version }, nowMs, all }: Situation): string | null {
@@ -249,7 +249,7 @@ function blockedInstance(shortage: Shortage): string | null {
     ({ state, instance }) => state === 'pending' && nowMs - instance.createdAt >= MIN_BLOCKED_MS,
   )?.instance;
   if (pending === undefined) return null;
-  if (findHold(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
+  if (findStartBlocker(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
     return `instance ${pending.id} cannot start during a pause: quorate resume`;
   if (eligible.some((each) => spec.options.volumes.some((use) => isVolumeBusy(each, use))))
     return `instance ${pending.id} waits: ${explain(shortage, null)}. Wait until that ends, or cancel it`;

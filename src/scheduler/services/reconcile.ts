@@ -13,7 +13,7 @@ import {
   findLostBeforeRollout,
   findPreflightChange,
   isInCycle,
-} from '../../cluster/queries/version-holds.js';
+} from '../../cluster/queries/rollout-gates.js';
 import { formatExactDuration } from '../../model/durations.js';
 import {
   asRunning,

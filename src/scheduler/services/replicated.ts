@@ -30,7 +30,7 @@ import {
   type ObservedInstance,
   wasStable,
 } from '../../cluster/queries/services.js';
-import { findHold } from '../../cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import {
@@ -403,7 +403,7 @@ class ReplicatedPlanner {
     const dataNodeIds = getDataNodeIds(plan.service, version);
     if (nodeId !== null && dataNodeIds.includes(nodeId)) return false;
     if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
-    if (findHold(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
+    if (findStartBlocker(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
     if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
     if (nodeId !== null && this.#countVacant(nodeId) >= 0 && this.#canReturn(version, nodeId))
       return false;

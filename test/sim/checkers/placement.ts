@@ -7,7 +7,7 @@ import {
   toAmounts,
 } from '../../../src/cluster/state/fit.js';
 import { isPausedFor, excludesNode, isPaced } from '../../../src/cluster/queries/avoid.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry } from '../../../src/cluster/state/state.js';
 import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
@@ -80,14 +80,14 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
     const holder = state.tasks.get(spec.id);
     if (
       holder?.status.state !== 'pending' ||
-      findHold(state, holder, nowMs) !== null ||
+      findStartBlocker(state, holder, nowMs) !== null ||
       !canEverFit(indexed.node, spec)
     )
       fail('no capacity idles', `node ${indexed.node.id} is reserved in vain for ${spec.id}`);
   }
   // Time takes effect with the next tick.
   const pending = [...state.tasks.values()].filter(({ status }) => status.state === 'pending');
-  const due = pending.filter((task) => findHold(state, task, state.nowMs) === null);
+  const due = pending.filter((task) => findStartBlocker(state, task, state.nowMs) === null);
   const before = idleSince.get(scheduler);
   const idle = new Map<string, number>();
   idleSince.set(scheduler, idle);

@@ -1,6 +1,6 @@
 import { excludesNode } from '../../../src/cluster/queries/avoid.js';
 import { addUsage, canPlace, createLoad, fitsLoad } from '../../../src/cluster/state/fit.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
 import { getStopCause, isAtMostOnce } from '../../../src/model/attempts.js';
 import type { CommandOf } from '../../../src/model/command.js';
@@ -120,7 +120,7 @@ export class PreemptionChecker {
     const state = this.#state;
     return (
       task.status.state === 'pending' &&
-      findHold(state, task, nowMs) === null &&
+      findStartBlocker(state, task, nowMs) === null &&
       !excludesNode(state, task, node)
     );
   }

@@ -10,7 +10,7 @@ import { FINISHED_RANGE, decodePack } from '../../../src/cluster/codec/records.j
 import type {
   CommandBatch,
   Command,
-  HeldAttempt,
+  LocalAttempt,
   Outcome,
   ReportItem,
 } from '../../../src/model/command.js';
@@ -372,7 +372,9 @@ export function register(
     limits: false,
     incarnation,
     metrics: null,
-    held: held.map(([of, ofEpoch]): HeldAttempt => ({ taskId: taskId(of), epoch: epoch(ofEpoch) })),
+    held: held.map(
+      ([of, ofEpoch]): LocalAttempt => ({ taskId: taskId(of), epoch: epoch(ofEpoch) }),
+    ),
   };
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -188,7 +188,7 @@ t.test(
     t.same(plain.run(3), ['a0', 'a1', '']);
     const c = new Queues(9, ...tasks, upsert({ ordered: true }));
     t.same(c.startAll(), []);
-    t.match(findHold(c.state, c.task('a1') as TaskEntry, c.at), {
+    t.match(findStartBlocker(c.state, c.task('a1') as TaskEntry, c.at), {
       limit: 'ordered',
       ahead: 'late',
     });

@@ -4,7 +4,7 @@ import t from '../../exact-tap.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findFinished, findRemains } from '../../../src/cluster/state/finished.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -124,7 +124,7 @@ class Product {
       if (task.status.state !== 'pending')
         return task.status.cancelRequested ? 'stopping' : 'running';
       const isQueued = task.queued === 'listed' || task.queued === 'requeued';
-      if (isQueued !== (findHold(state, task, state.nowMs) === null))
+      if (isQueued !== (findStartBlocker(state, task, state.nowMs) === null))
         return `wrongly ${task.queued}`;
       return isQueued ? 'ready' : 'waiting';
     };

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
@@ -81,7 +81,8 @@ function findNext(state: ClusterState): string | undefined {
       )
       .slice(0, 1);
   const free = ([...state.tasks.values()] as TaskEntry[]).filter(
-    (task) => task.status.state === 'pending' && findHold(state, task, state.nowMs) === null,
+    (task) =>
+      task.status.state === 'pending' && findStartBlocker(state, task, state.nowMs) === null,
   );
   const heads = [...state.queues.byName.values()].flatMap((queue) =>
     best(

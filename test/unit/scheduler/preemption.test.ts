@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import t from '../../exact-tap.js';
 import { canPlace } from '../../../src/cluster/state/fit.js';
-import { findHold } from '../../../src/cluster/state/queues/holds.js';
+import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
@@ -287,7 +287,7 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
               spec.options.priority >= waiting.options.priority,
           );
           const couldStart =
-            findHold(state, waiting, state.nowMs) === null &&
+            findStartBlocker(state, waiting, state.nowMs) === null &&
             canPlace(each, waiting, getLaterLoad(each, victims));
           assert.ok(isReserved || !couldStart, `seed ${seed}: ${waiting.id} could have ${each.id}`);
         }

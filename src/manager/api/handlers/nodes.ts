@@ -6,7 +6,7 @@ import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
-import { listHeldRoom } from '../../../scheduler/room/held-room.js';
+import { listReservedCapacity } from '../../../scheduler/room/reserved-capacity.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
@@ -127,7 +127,7 @@ function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeVi
   const nowMs = leadership?.time.nowMs() ?? state.nowMs;
   const idleSlots = node.capacity.slots - node.used.slots;
   if (idleSlots <= 0) return undefined;
-  for (const held of listHeldRoom(
+  for (const held of listReservedCapacity(
     node,
     leadership?.placement.scheduler.reservations ?? null,
     nowMs,

@@ -5,7 +5,7 @@ import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { formatWorkerActor } from '../../../model/event.js';
 import type {
   Command,
-  HeldAttempt,
+  LocalAttempt,
   Outcome,
   ReportDecision,
   WriteReceipt,
@@ -73,7 +73,7 @@ export function workerHandlers(options: HandlersOptions) {
     registerNode: async ({ body }, { caller }) => {
       requireOwnNode(caller, body.id);
       checkWorkerCluster(options, body.cluster);
-      const held: HeldAttempt[] = body.held.map((attempt) => ({
+      const held: LocalAttempt[] = body.held.map((attempt) => ({
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));

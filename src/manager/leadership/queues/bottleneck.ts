@@ -1,5 +1,5 @@
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
-import { findQueueHold } from '../../../cluster/state/queues/holds.js';
+import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
@@ -24,7 +24,7 @@ export function findBottleneck(
     return { code: 'paused', detail: pausedBy === null ? 'paused' : `paused by ${pausedBy}` };
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return null;
-  const hold = findQueueHold(state, queue, nowMs)?.limit;
+  const hold = findQueueBlocker(state, queue, nowMs)?.limit;
   if (hold === 'postponed') {
     const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
     return { code: 'postponed', detail };

@@ -15,19 +15,19 @@ import { isJob } from '../../model/kind.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 
 /** The first two follow from the state, and `assign` checks them. Only the leader has the others. */
-export type HeldRoom =
+export type ReservedCapacity =
   | { readonly reason: 'places'; readonly kept: readonly KeptRoom[] }
   | { readonly reason: 'runsAlone'; readonly holder: TaskSpec }
   | { readonly reason: 'largeTask'; readonly holder: TaskSpec; readonly reservation: Reservation }
   | FirmReservation;
 
 /** All that the node holds. `reservations` is null on a manager that does not lead. */
-export function listHeldRoom(
+export function listReservedCapacity(
   node: NodeEntry,
   reservations: Reservations | null,
   nowMs: ClusterTime,
-): HeldRoom[] {
-  const held: HeldRoom[] = [];
+): ReservedCapacity[] {
+  const held: ReservedCapacity[] = [];
   if (node.kept !== null) held.push({ reason: 'places', kept: node.kept });
   const alone = findQuarantinedTask(node, nowMs);
   if (alone !== null) held.push({ reason: 'runsAlone', holder: alone });
@@ -40,11 +40,12 @@ export function listHeldRoom(
   return held;
 }
 
-export const isWholeNode = ({ reason }: HeldRoom): boolean =>
+export const isWholeNode = ({ reason }: ReservedCapacity): boolean =>
   reason === 'runsAlone' || reason === 'quarantine';
 
 /** Whether time alone can end it, so that each pass must look at the node. */
-export const canExpire = (held: HeldRoom): boolean => isWholeNode(held) || held.reason === 'offer';
+export const canExpire = (held: ReservedCapacity): boolean =>
+  isWholeNode(held) || held.reason === 'offer';
 
 /** The room that is held for other work, and keeps this task off the node. */
 export function listHeldAgainst(
@@ -53,8 +54,8 @@ export function listHeldAgainst(
   node: NodeEntry,
   reservations: Reservations | null,
   nowMs: ClusterTime,
-): HeldRoom[] {
-  const keepsOut = (held: HeldRoom): boolean => {
+): ReservedCapacity[] {
+  const keepsOut = (held: ReservedCapacity): boolean => {
     if (held.reason === 'places') return listKeptKeys(node, task, node).length > 0;
     if (held.holder.id === task.id) return false;
     // Tasks that must run alone take their turns on such a node, and services do not wait.
@@ -68,5 +69,5 @@ export function listHeldAgainst(
     const others = reservations.firm.on(node).filter(({ holder }) => holder.id !== task.id);
     return !canPlace(node, task, withReserved(node, others));
   };
-  return listHeldRoom(node, reservations, nowMs).filter(keepsOut);
+  return listReservedCapacity(node, reservations, nowMs).filter(keepsOut);
 }

@@ -10,7 +10,7 @@ import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterState } from '../state.js';
 
 /** Why a pending task may not start on any node. */
-export interface Hold {
+export interface StartBlocker {
   readonly reason: Exclude<PendingReason, 'capacity' | 'nodeSlowed' | 'noSuchNode'>;
   /** With reason `limit`: the setting that binds, or the hold of a handler on the queue or group. */
   readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
@@ -20,50 +20,55 @@ export interface Hold {
   readonly ahead: TaskId | null;
 }
 
-const hold = (
-  reason: Hold['reason'],
-  limit: Hold['limit'] = null,
-  until: Hold['until'] = null,
-  ahead: Hold['ahead'] = null,
-): Hold => ({ reason, limit, until, ahead });
+const blockedBy = (
+  reason: StartBlocker['reason'],
+  limit: StartBlocker['limit'] = null,
+  until: StartBlocker['until'] = null,
+  ahead: StartBlocker['ahead'] = null,
+): StartBlocker => ({ reason, limit, until, ahead });
 
 /**
  * The one check before every start. Returns null if the pending task only needs a node. It reads
  * no index in which replicas may differ after a restart.
  */
-export function findHold(state: ClusterState, task: TaskEntry, nowMs: ClusterTime): Hold | null {
+export function findStartBlocker(
+  state: ClusterState,
+  task: TaskEntry,
+  nowMs: ClusterTime,
+): StartBlocker | null {
   const blocker = state.uniqueKeys.getBlocker(task);
-  if (blocker !== null) return hold('dependency', null, null, blocker);
-  if (state.graph.holds(task)) return hold('dependency');
-  if (dueAt(task) > nowMs) return hold(delayReason(task), null, dueAt(task));
+  if (blocker !== null) return blockedBy('dependency', null, null, blocker);
+  if (state.graph.holds(task)) return blockedBy('dependency');
+  if (dueAt(task) > nowMs) return blockedBy(delayReason(task), null, dueAt(task));
   // An element that has just become due must get a place of `maxParallel` first.
-  if (task.own.links?.isDelayed) return hold('dependency');
+  if (task.own.links?.isDelayed) return blockedBy('dependency');
   const queue = task.schedulingClass.queueEntry;
-  const queueHold = findQueueHold(state, queue, nowMs);
-  if (queueHold !== null || task.lane === null) return queueHold;
+  const queueBlocker = findQueueBlocker(state, queue, nowMs);
+  if (queueBlocker !== null || task.lane === null) return queueBlocker;
   const { group } = task.lane;
   const halt = findHalt(group, task);
-  if (halt !== null) return hold('limit', 'halted', null, halt.taskId);
+  if (halt !== null) return blockedBy('limit', 'halted', null, halt.taskId);
   const oldest = (group.first as Task).id;
-  if (queue.settings.ordered && oldest !== task.id) return hold('limit', 'ordered', null, oldest);
+  if (queue.settings.ordered && oldest !== task.id)
+    return blockedBy('limit', 'ordered', null, oldest);
   const limit = findGroupLimit(group, nowMs);
   if (limit === null) return null;
   const opensAt = groupOpensAt(group);
-  return hold('limit', limit, opensAt > nowMs ? opensAt : null);
+  return blockedBy('limit', limit, opensAt > nowMs ? opensAt : null);
 }
 
-/** The hold on all due tasks of the queue, or null. */
-export function findQueueHold(
+/** What blocks all due tasks of the queue, or null. */
+export function findQueueBlocker(
   { paused }: ClusterState,
   { name, settings, heldUntil, active, bucket }: QueueEntry,
   nowMs: ClusterTime,
-): Hold | null {
-  if (isPaused(paused, name)) return hold('paused');
-  if (heldUntil > nowMs) return hold('limit', 'postponed', heldUntil);
+): StartBlocker | null {
+  if (isPaused(paused, name)) return blockedBy('paused');
+  if (heldUntil > nowMs) return blockedBy('limit', 'postponed', heldUntil);
   if (settings.concurrency !== null && active >= settings.concurrency)
-    return hold('limit', 'concurrency');
+    return blockedBy('limit', 'concurrency');
   const opensAt = rateOpensAt(bucket, settings.rateLimit);
-  return opensAt > nowMs ? hold('limit', 'rateLimit', opensAt) : null;
+  return opensAt > nowMs ? blockedBy('limit', 'rateLimit', opensAt) : null;
 }
 
 /** The spent quota that holds a pending task back for longest, or null. */

@@ -128,7 +128,7 @@ export function findPreflightChange(state: ClusterState, service: Service, nowMs
 }
 
 /** What the desired version waits for, and what to do about it; or null if only a node can help. */
-export function describeVersionHold(state: ClusterState, service: Service): string | null {
+export function describeRolloutGate(state: ClusterState, service: Service): string | null {
   const { hold } = getVersion(service);
   if (hold === undefined) return describePreflight(state, service);
   const waits = `version ${service.version} waits for`;

@@ -449,7 +449,7 @@ export interface ServiceChange {
   readonly hasServed: boolean;
   /** Why the rollout has missed its progress deadline, or null. */
   readonly failure: string | null;
-  /** The hold or the preflights need a change, which is worked out when this one is applied. */
+  /** The rollout gate or the preflights need a change, which is worked out when this one is applied. */
   readonly hasHoldAction?: true;
 }
 

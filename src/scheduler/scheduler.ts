@@ -209,11 +209,11 @@ export class Scheduler implements PlacementObserver, PassContext {
       this.#offers.update(node, inFlight, nowMs);
       this.#changedNodes.delete(node);
       const freeSlots = known?.values[SLOTS] ?? 0;
-      const held = listReservedCapacity(node, this.reservations, nowMs);
-      if (held.some(canExpire)) this.#expiring.add(node);
+      const reserved = listReservedCapacity(node, this.reservations, nowMs);
+      if (reserved.some(canExpire)) this.#expiring.add(node);
       else this.#expiring.delete(node);
       const load = withReserved(inFlight, this.reservations.firm.on(node));
-      const isQuarantined = held.some(isWholeNode);
+      const isQuarantined = reserved.some(isWholeNode);
       if (isQuarantined) this.#quarantined.add(node);
       else if (this.#quarantined.delete(node)) this.#reopened.add(node);
       const isClosed =

@@ -1,4 +1,4 @@
-import { hasFailedWhileHeld } from '../../src/cluster/queries/rollout-gates.js';
+import { hasFailedAtGate } from '../../src/cluster/queries/rollout-gates.js';
 import { getVersion } from '../../src/model/service.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
@@ -270,7 +270,7 @@ async function endServices(world: World): Promise<void> {
   // A bad version is rolled back, unless there is nothing to return to, or it has no instances.
   await converge(() =>
     list().map((service) =>
-      (isGoodVersion(service) && !hasFailedWhileHeld(service)) ||
+      (isGoodVersion(service) && !hasFailedAtGate(service)) ||
       service.isRemoving ||
       (service.rollout.state === 'progressing' && service.stableVersion !== service.version)
         ? findDeviation(state, service)

@@ -182,8 +182,8 @@ export const withVersion = ({ versions }: Service, changed: ServiceVersion): Ser
 /** Records which `beforeRollout` task the desired version, which must be held, waits for. */
 export function withAwaitedTask(service: Service, taskId: TaskId | null): Service {
   const version = getVersion(service);
-  const hold = { previous: version.hold?.previous ?? null, taskId };
-  return { ...service, versions: withVersion(service, { ...version, hold }) };
+  const gate = { previous: version.hold?.previous ?? null, taskId };
+  return { ...service, versions: withVersion(service, { ...version, hold: gate }) };
 }
 
 /** Makes the held versions of a file wait for the rollouts of their dependencies in that file. */
@@ -192,8 +192,8 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
   const inFile = new Set(ids);
   for (const id of ids) {
     const service = byId.get(id);
-    const hold = service && getVersion(service).hold;
-    if (service === undefined || hold?.taskId !== null) continue;
+    const gate = service && getVersion(service).hold;
+    if (service === undefined || gate?.taskId !== null) continue;
     const appliedWith = [];
     const reached = new Set(service.dependsOn);
     for (const name of reached) {
@@ -206,10 +206,10 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
       }
       for (const next of other.dependsOn ?? []) reached.add(next);
     }
-    if (isSame(appliedWith, hold.appliedWith ?? [])) continue;
+    if (isSame(appliedWith, gate.appliedWith ?? [])) continue;
     const versions = withVersion(service, {
       ...getVersion(service),
-      hold: { ...hold, appliedWith },
+      hold: { ...gate, appliedWith },
     });
     putService(context, { ...service, versions }, false);
   }

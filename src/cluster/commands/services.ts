@@ -27,7 +27,7 @@ import {
   observeAll,
   runsTheSame,
 } from '../queries/services.js';
-import { findBeforeRollout, findHoldAction, hasFailedWhileHeld } from '../queries/rollout-gates.js';
+import { findBeforeRollout, findGateAction, hasFailedAtGate } from '../queries/rollout-gates.js';
 import { findUnresolved } from '../queries/addresses.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished, findSlot } from '../state/finished.js';
@@ -186,7 +186,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
     isRemoving: false,
   };
   if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
-    service = retryHold(context, service);
+    service = retryGate(context, service);
   // The instances of the current or the stable version stay if it has this template.
   const alike = [service.version, service.stableVersion]
     .flatMap((number) => service.versions.find((each) => each.number === number) ?? [])
@@ -196,13 +196,13 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
     // New values of secrets alone bring no new image.
     const source = twin ?? alike[0];
     const imageDigest = twin?.imageDigest ?? (source ? getKeptDigest(source) : null);
-    const hold = twin ? twin.hold : createHold(context, command, existing);
+    const gate = twin ? twin.hold : createGate(context, command, existing);
     const contents = {
       template,
       settings,
       imageDigest,
       tokenId,
-      ...(hold && { hold }),
+      ...(gate && { hold: gate }),
       ...pinSecrets(state, template),
       ...(source?.localImages && { localImages: source.localImages }),
       ...(twin?.references && { references: twin.references }),
@@ -214,8 +214,8 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   return { code: 'ok', revision: index };
 }
 
-/** The hold of a version with a new template, unless it has nothing to wait for. */
-function createHold(
+/** The gate of a version with a new template, unless it has nothing to wait for. */
+function createGate(
   { state }: ApplyContext,
   { settings, template }: Upsert,
   existing: Service | undefined,
@@ -232,12 +232,12 @@ function createHold(
     );
   if (!mustWait && !template.beforeRollout && !isMigrating && !needsPreflight) return undefined;
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
-  const { hold } = getVersion(existing);
-  return { previous: hold ? hold.previous : existing.version, taskId: null };
+  const { hold: gate } = getVersion(existing);
+  return { previous: gate ? gate.previous : existing.version, taskId: null };
 }
 
 /** Begins the rollout of a held version again. A task that can still succeed is not repeated. */
-function retryHold(context: ApplyContext, service: Service): Service {
+function retryGate(context: ApplyContext, service: Service): Service {
   const isUnderWay = findBeforeRollout(context.state, service)?.status.cancelRequested === false;
   const rollout = beginRollout(context, service.id);
   return { ...(isUnderWay ? service : withAwaitedTask(service, null)), rollout };
@@ -269,7 +269,7 @@ function withSettings(
     dataNodeIds: dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a))),
     // Scaling to zero clears a failed rollout, so that later instances get a new chance.
     rollout:
-      rollout.state === 'failed' && replicas === 0 && !hasFailedWhileHeld(service)
+      rollout.state === 'failed' && replicas === 0 && !hasFailedAtGate(service)
         ? beginRollout(context, id)
         : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
   };
@@ -472,16 +472,16 @@ export function reconcileService(
   }
   if (change.isDone && !service.isRemoving) dropUnusedValues(state, service);
   if (change.hasHoldAction && services.byId.has(id)) {
-    takeHoldAction(context, services.byId.get(id) as Service);
+    takeGateAction(context, services.byId.get(id) as Service);
     const createId = () => findFreeId(context, `${id}:preflight`);
     updatePreflights(context, services.byId.get(id) as Service, createId);
   }
   return { code: 'ok', revision: index };
 }
 
-function takeHoldAction(context: ApplyContext, service: Service): void {
+function takeGateAction(context: ApplyContext, service: Service): void {
   const { state } = context;
-  const action = findHoldAction(state, service);
+  const action = findGateAction(state, service);
   if (action === 'release') releaseVersion(context, service);
   else if (action === 'cancelTask')
     cancel(context, service.beforeRolloutTaskId as TaskId, 'its service does not need it any more');

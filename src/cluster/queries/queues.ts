@@ -77,8 +77,8 @@ function countReasons(
   const { pending, scheduled, backoff, suspended } = queue.counts;
   const dependency = pending - scheduled - backoff - suspended - queue.due.size;
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
-  const hold = findQueueBlocker(state, queue, nowMs);
-  if (hold !== null) return { ...reasons, [hold.reason]: queue.due.size };
+  const blocker = findQueueBlocker(state, queue, nowMs);
+  if (blocker !== null) return { ...reasons, [blocker.reason]: queue.due.size };
   const nodeReason = (of: SchedulingClass) =>
     isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
   let quarantined = queue.due.size;

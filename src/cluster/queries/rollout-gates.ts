@@ -18,7 +18,7 @@ export function findBeforeRollout({ tasks }: ClusterState, service: Service): Ta
 }
 
 /** Whether the rollout of the desired version has failed before that had an instance. */
-export const hasFailedWhileHeld = (service: Service): boolean =>
+export const hasFailedAtGate = (service: Service): boolean =>
   service.rollout.state === 'failed' && getVersion(service).hold !== undefined;
 
 /** Why the rollout must fail because a salvage has ended or lost its `beforeRollout`, or null. */
@@ -95,19 +95,19 @@ export function isInCycle(state: ClusterState, service: Service): boolean {
   return each === service;
 }
 
-/** What to do now about the hold of the desired version or about a `beforeRollout` task, or null. */
-export function findHoldAction(
+/** What to do now about the gate of the desired version or about a `beforeRollout` task, or null. */
+export function findGateAction(
   state: ClusterState,
   service: Service,
 ): 'cancelTask' | 'submitTask' | 'release' | null {
-  const { hold, template } = getVersion(service);
+  const { hold: gate, template } = getVersion(service);
   const task = findBeforeRollout(state, service);
   if (task !== null) {
     // A migration that has begun is not interrupted for another version.
-    const isObsolete = task.id !== hold?.taskId && task.status.state === 'pending';
+    const isObsolete = task.id !== gate?.taskId && task.status.state === 'pending';
     return (isObsolete || service.isRemoving) && !task.status.cancelRequested ? 'cancelTask' : null;
   }
-  if (service.isRemoving || hold?.taskId !== null) return null;
+  if (service.isRemoving || gate?.taskId !== null) return null;
   if (findAwaitedService(state, service) !== null) return null;
   if (listUncheckedNodes(state, service).length > 0 || lacksNode(state, service)) return null;
   return template.beforeRollout === undefined ? 'release' : 'submitTask';
@@ -121,25 +121,25 @@ const lacksNode = (state: ClusterState, service: Service): boolean =>
 
 /** What to do now about the service's preflights, or null. */
 export function findPreflightChange(state: ClusterState, service: Service, nowMs: number) {
-  const { hold } = getVersion(service);
+  const { hold: gate } = getVersion(service);
   const isWaiting =
-    hold !== undefined && (hold.taskId !== null || findAwaitedService(state, service) !== null);
+    gate !== undefined && (gate.taskId !== null || findAwaitedService(state, service) !== null);
   return planPreflights(state, service, nowMs, isWaiting);
 }
 
 /** What the desired version waits for, and what to do about it; or null if only a node can help. */
 export function describeRolloutGate(state: ClusterState, service: Service): string | null {
-  const { hold } = getVersion(service);
-  if (hold === undefined) return describePreflight(state, service);
+  const { hold: gate } = getVersion(service);
+  if (gate === undefined) return describePreflight(state, service);
   const waits = `version ${service.version} waits for`;
   const task = findBeforeRollout(state, service);
   if (task !== null) {
-    const whose = task.id === hold.taskId ? 'its' : 'an earlier';
+    const whose = task.id === gate.taskId ? 'its' : 'an earlier';
     const advice = task.status.state === 'pending' ? 'explain' : 'logs';
     return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: quorate ${advice} ${task.id}`;
   }
-  if (hold.taskId !== null)
-    return `the beforeRollout task ${hold.taskId} has not succeeded: apply the service again to retry it`;
+  if (gate.taskId !== null)
+    return `the beforeRollout task ${gate.taskId} has not succeeded: apply the service again to retry it`;
   const awaited = findAwaitedService(state, service);
   if (awaited !== null) return `${waits} service ${awaited.id}, which ${awaited.problem}`;
   if (lacksNode(state, service)) return null;

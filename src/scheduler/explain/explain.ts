@@ -32,7 +32,7 @@ import {
   findObstacles,
   findQuarantineObstacle,
 } from './filters.js';
-import { listHeldAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
+import { listReservedAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
 import { formatDuration } from '../../model/durations.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import { explainChain } from './explain-chain.js';
@@ -126,8 +126,14 @@ function judge(
   if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
     reasons.unshift(NOT_CONNECTED);
   const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
-  for (const held of listHeldAgainst(state, task, node, scheduler?.reservations ?? null, nowMs))
-    reasons.push(...describeReservedCapacity(held, node, task, { queue: canSee, service }));
+  for (const reserved of listReservedAgainst(
+    state,
+    task,
+    node,
+    scheduler?.reservations ?? null,
+    nowMs,
+  ))
+    reasons.push(...describeReservedCapacity(reserved, node, task, { queue: canSee, service }));
   const obstacle = findQuarantineObstacle(state, node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
   if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
@@ -171,16 +177,23 @@ function findReservations(
   const { reservations, state } = scheduler;
   return [...state.nodes.values()].flatMap((node) => {
     const own = listReservedCapacity(node, reservations, nowMs).filter(
-      (held) => 'holder' in held && held.holder.id === task.id,
+      (reserved) => 'holder' in reserved && reserved.holder.id === task.id,
     );
-    return [...own, ...listHeldAgainst(state, task, node, reservations, nowMs)].flatMap((held) => {
-      if (held.reason !== 'largeTask' && held.reason !== 'preemption') return [];
-      const {
-        id,
-        options: { kind, priority },
-      } = held.holder;
-      return { nodeId: node.id, taskId: canSee(queueOf(held.holder)) ? id : null, kind, priority };
-    });
+    return [...own, ...listReservedAgainst(state, task, node, reservations, nowMs)].flatMap(
+      (reserved) => {
+        if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') return [];
+        const {
+          id,
+          options: { kind, priority },
+        } = reserved.holder;
+        return {
+          nodeId: node.id,
+          taskId: canSee(queueOf(reserved.holder)) ? id : null,
+          kind,
+          priority,
+        };
+      },
+    );
   });
 }
 
@@ -324,12 +337,12 @@ function pendingSummary(
     sentences.push(
       `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
     );
-  const hold = findStartBlocker(state, position, nowMs);
-  if (hold?.reason === 'limit') sentences.push(describeLimit(task, hold, time));
-  const quota = hold?.reason === 'limit' ? findSpentQuota(position, nowMs) : null;
+  const blocker = findStartBlocker(state, position, nowMs);
+  if (blocker?.reason === 'limit') sentences.push(describeLimit(task, blocker, time));
+  const quota = blocker?.reason === 'limit' ? findSpentQuota(position, nowMs) : null;
   if (quota !== null)
     sentences.push(`The quota of its ${quota.of} is spent until ${time(quota.until)}.`);
-  const keeper = hold === null ? scheduler?.findKeeper(task, nowMs) : undefined;
+  const keeper = blocker === null ? scheduler?.findKeeper(task, nowMs) : undefined;
   if (keeper !== undefined)
     sentences.push(`The next start under its limits is kept for task ${keeper.id}.`);
   const next = nextDeadline(task);
@@ -470,13 +483,13 @@ function advice(
   const queue = schedulingQueueOf(task);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
-  const hold = findStartBlocker(state, position, nowMs);
-  if (hold?.ahead) help.push(`Wait for task ${hold.ahead}, or cancel it.`);
-  else if (hold?.limit === 'postponed' || hold?.limit === 'groupPostponed')
+  const blocker = findStartBlocker(state, position, nowMs);
+  if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
+  else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')
     help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
-  else if (hold?.limit)
-    help.push(`Wait, or change ${hold.limit} with quorate queues set ${queue}.`);
-  if (hold?.reason === 'limit' && findSpentQuota(position, nowMs) !== null)
+  else if (blocker?.limit)
+    help.push(`Wait, or change ${blocker.limit} with quorate queues set ${queue}.`);
+  if (blocker?.reason === 'limit' && findSpentQuota(position, nowMs) !== null)
     help.push(SPENT_QUOTA_ADVICE);
   if (verdicts.length === 0) return [...help, 'Start a worker: quorate worker --managers ...'];
   if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
@@ -523,10 +536,10 @@ function advice(
     return help;
   }
   if (verdicts.some(fitting)) {
-    const keeper = hold === null ? scheduler?.findKeeper(task, nowMs) : undefined;
+    const keeper = blocker === null ? scheduler?.findKeeper(task, nowMs) : undefined;
     if (keeper !== undefined)
       help.push(`Wait until task ${keeper.id} has got its reserved node, or cancel it.`);
-    else if (hold === null)
+    else if (blocker === null)
       help.push('Nothing is needed: a node is free, and the task gets it unless others go first.');
     return help;
   }

@@ -287,17 +287,17 @@ export const formatHolder = (
 
 /** Says for which work the room is held that the task would need, and why. */
 export function describeReservedCapacity(
-  held: ReservedCapacity,
+  reserved: ReservedCapacity,
   node: NodeEntry,
   task: Task,
   canSee: { queue(name: string): boolean; service: CanSeeService },
 ): Reason[] {
-  if (held.reason === 'places') return describePlaces(node, task, canSee.service);
-  const { options } = held.holder;
-  const id = canSee.queue(queueOf(held.holder)) ? held.holder.id : null;
+  if (reserved.reason === 'places') return describePlaces(node, task, canSee.service);
+  const { options } = reserved.holder;
+  const id = canSee.queue(queueOf(reserved.holder)) ? reserved.holder.id : null;
   const name = id === null ? 'another task' : `task ${id}`;
   const service = id === null ? 'another service' : `service ${options.serviceId}`;
-  const details: Record<typeof held.reason, string> = {
+  const details: Record<typeof reserved.reason, string> = {
     runsAlone: `${name} runs there alone, because the worker process died while running it`,
     quarantine: `it gets nothing new, so that ${name} can run there alone: the worker process died while running it`,
     largeTask: `it is reserved for ${formatHolder(id, options)}`,
@@ -305,5 +305,5 @@ export function describeReservedCapacity(
     offer: `its free room is reserved for a waiting replica of ${service}`,
     newVolume: `its free room is reserved for ${name}, whose volume is being created there`,
   };
-  return [{ code: 'nodeReserved', detail: details[held.reason] }];
+  return [{ code: 'nodeReserved', detail: details[reserved.reason] }];
 }

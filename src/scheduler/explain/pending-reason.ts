@@ -18,8 +18,8 @@ export function findPendingReason(
   const task = state.tasks.get(id);
   if (task?.status.state !== 'pending') return null;
   const { schedulingClass } = task;
-  const hold = findStartBlocker(state, task, nowMs);
-  if (hold !== null) return hold.reason;
+  const blocker = findStartBlocker(state, task, nowMs);
+  if (blocker !== null) return blocker.reason;
   const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
   return isFeasible ? getNodeReason(state, schedulingClass) : 'noSuchNode';
 }

@@ -21,51 +21,52 @@ export type ReservedCapacity =
   | { readonly reason: 'largeTask'; readonly holder: TaskSpec; readonly reservation: Reservation }
   | FirmReservation;
 
-/** All that the node holds. `reservations` is null on a manager that does not lead. */
+/** All capacity that is reserved on the node. `reservations` is null on a manager that does not lead. */
 export function listReservedCapacity(
   node: NodeEntry,
   reservations: Reservations | null,
   nowMs: ClusterTime,
 ): ReservedCapacity[] {
-  const held: ReservedCapacity[] = [];
-  if (node.kept !== null) held.push({ reason: 'places', kept: node.kept });
+  const reserved: ReservedCapacity[] = [];
+  if (node.kept !== null) reserved.push({ reason: 'places', kept: node.kept });
   const alone = findQuarantinedTask(node, nowMs);
-  if (alone !== null) held.push({ reason: 'runsAlone', holder: alone });
-  if (reservations === null) return held;
+  if (alone !== null) reserved.push({ reason: 'runsAlone', holder: alone });
+  if (reservations === null) return reserved;
   for (const each of reservations.firm.on(node))
-    if (each.reason !== 'quarantine' || alone === null) held.push(each);
+    if (each.reason !== 'quarantine' || alone === null) reserved.push(each);
   for (const reservation of reservations.all)
     if (reservation.indexed.node === node)
-      held.push({ reason: 'largeTask', holder: reservation.spec, reservation });
-  return held;
+      reserved.push({ reason: 'largeTask', holder: reservation.spec, reservation });
+  return reserved;
 }
 
 export const isWholeNode = ({ reason }: ReservedCapacity): boolean =>
   reason === 'runsAlone' || reason === 'quarantine';
 
 /** Whether time alone can end it, so that each pass must look at the node. */
-export const canExpire = (held: ReservedCapacity): boolean =>
-  isWholeNode(held) || held.reason === 'offer';
+export const canExpire = (reserved: ReservedCapacity): boolean =>
+  isWholeNode(reserved) || reserved.reason === 'offer';
 
 /** The room that is held for other work, and keeps this task off the node. */
-export function listHeldAgainst(
+export function listReservedAgainst(
   state: ClusterState,
   task: Task,
   node: NodeEntry,
   reservations: Reservations | null,
   nowMs: ClusterTime,
 ): ReservedCapacity[] {
-  const keepsOut = (held: ReservedCapacity): boolean => {
-    if (held.reason === 'places') return listKeptKeys(node, task, node).length > 0;
-    if (held.holder.id === task.id) return false;
+  const keepsOut = (reserved: ReservedCapacity): boolean => {
+    if (reserved.reason === 'places') return listKeptKeys(node, task, node).length > 0;
+    if (reserved.holder.id === task.id) return false;
     // Tasks that must run alone take their turns on such a node, and services do not wait.
-    if (isWholeNode(held))
+    if (isWholeNode(reserved))
       return (
         task.status.quarantinedUntil <= nowMs &&
         (isJob(task.options) || !hasRule(state, 'servicesIgnoreQuarantine'))
       );
     if (reservations === null || !canEverFit(node, task)) return false;
-    if (held.reason === 'largeTask') return !reservations.admits(held.reservation, task, nowMs);
+    if (reserved.reason === 'largeTask')
+      return !reservations.admits(reserved.reservation, task, nowMs);
     const others = reservations.firm.on(node).filter(({ holder }) => holder.id !== task.id);
     return !canPlace(node, task, withReserved(node, others));
   };

@@ -116,8 +116,8 @@ export class RoomSearch {
     const { state, inFlight, reservations, isConnected } = this.#context;
     if (!canEverFit(node, task) || isPausedFor(state, task, node) || isPaced(state, task, node))
       return null;
-    const held = listReservedCapacity(node, reservations, this.#nowMs);
-    const isReserved = held.some(
+    const reserved = listReservedCapacity(node, reservations, this.#nowMs);
+    const isReserved = reserved.some(
       (each) =>
         each.reason === 'largeTask' &&
         !isAlike(each.holder, task) &&
@@ -125,7 +125,7 @@ export class RoomSearch {
     );
     // A missing replica also goes before a surge that has reserved the node.
     if (isReserved && task.options.kind !== 'instance') return null;
-    if (held.some(isWholeNode) && task.options.kind === 'job') return null;
+    if (reserved.some(isWholeNode) && task.options.kind === 'job') return null;
     const load = copyLoad(node);
     addLoad(load, inFlight.usedBy(node) ?? NO_LOAD);
     // That includes a node that is not connected. It returns within its lease, as after a failover.

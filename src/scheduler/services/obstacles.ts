@@ -94,7 +94,13 @@ interface Shortage extends Situation {
 }
 
 /** Each check returns its obstacle, or null. The first obstacle is reported. */
-const SERVICE_CHECKS = [heldVersion, awaitedMember, waitingInstance, missingVolume, absentDataNode];
+const SERVICE_CHECKS = [
+  versionAtGate,
+  awaitedMember,
+  waitingInstance,
+  missingVolume,
+  absentDataNode,
+];
 const SHORTAGE_CHECKS = [
   noEligibleNode,
   tooFewNodes,
@@ -164,7 +170,7 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
     : `no ready node can run it: ${describeMisfit(state.nodes.values(), plain, service.queue)}`;
 }
 
-function heldVersion({ state, service }: Situation): string | null {
+function versionAtGate({ state, service }: Situation): string | null {
   return describeRolloutGate(state, service);
 }
 
@@ -239,8 +245,8 @@ function closedNode(shortage: Shortage): string | null {
 
 /** A version that is held for no other reason waits for its places. */
 function noPlace(shortage: Shortage): string | null {
-  const { number, hold } = getVersion(shortage.service);
-  return hold ? `no room for version ${number}: ${explain(shortage)}` : null;
+  const { number, hold: gate } = getVersion(shortage.service);
+  return gate ? `no room for version ${number}: ${explain(shortage)}` : null;
 }
 
 function blockedInstance(shortage: Shortage): string | null {

@@ -24,8 +24,8 @@ export function planPlaces(context: ServiceContext, service: Service): NodeId[] 
   const { state } = context;
   const { id, replicas, places = [], dependsOn = [], update } = service;
   const version = getVersion(service);
-  const isHeld = version.hold !== undefined;
-  if (service.isRemoving || replicas === 0 || (replicas === null && !isHeld)) return [];
+  const isAtGate = version.hold !== undefined;
+  if (service.isRemoving || replicas === 0 || (replicas === null && !isAtGate)) return [];
   const all = observeAll(state, id);
   const failing = all.filter((each) => each.state === 'failed' && keepsFailing(each));
   const mustLeave = places.some(
@@ -35,10 +35,10 @@ export function planPlaces(context: ServiceContext, service: Service): NodeId[] 
   );
   const mayMove = update.maxSurge === 0 && (isRollingOut(service) || mustLeave);
   const hasPending = all.some((each) => each.state === 'pending');
-  if (!isHeld && (hasPending || (!mayMove && failing.length === 0))) return [];
+  if (!isAtGate && (hasPending || (!mayMove && failing.length === 0))) return [];
   // A dependency chooses first, because the dependent could take the only room that suits it.
   const isUnplaced = (other?: Service): boolean => !!other?.replicas && !other.places?.length;
-  if (isHeld && dependsOn.some((each) => isUnplaced(state.services.byId.get(each)))) return [];
+  if (isAtGate && dependsOn.some((each) => isUnplaced(state.services.byId.get(each)))) return [];
 
   const spec = toInstanceSpec(service, version);
   const nodes = [...new Room(state, service, version).nodes.values()];

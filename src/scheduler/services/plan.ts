@@ -44,7 +44,7 @@ export class Plan {
   readonly context: ServiceContext;
   readonly service: Service;
   /** Whether a newer version is held. Then no healthy instance is stopped for an update. */
-  readonly isHeld: boolean;
+  readonly isAtGate: boolean;
   readonly version: ServiceVersion;
   readonly spec: TaskSpec;
   /** Without `silent`. */
@@ -68,11 +68,11 @@ export class Plan {
   #isUnchecked: boolean | undefined;
   readonly #rooms = new Map<ServiceVersion, Room>();
 
-  constructor(context: ServiceContext, service: Service, isHeld = false) {
+  constructor(context: ServiceContext, service: Service, isAtGate = false) {
     const { state } = context;
     this.context = context;
     this.service = service;
-    this.isHeld = isHeld;
+    this.isAtGate = isAtGate;
     this.version = getVersion(service);
     this.spec = toInstanceSpec(service, this.version);
     const observed = observeAll(state, service.id);
@@ -145,7 +145,7 @@ export class Plan {
     // During a pause no replacement would start.
     if (each.state !== 'pending' && state.paused.has(ALL_SERVICES)) return;
     const hasOldAddress = hasOutdatedReference(this.service, each.instance);
-    if (this.isHeld && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
+    if (this.isAtGate && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
     if (each.state === 'healthy' && findAwaitedMember(state, this.service.id, nowMs)) return;
     if (each.state === 'healthy' && this.#awaitsPreflight(each)) return;
     const update = hasOldAddress
@@ -164,7 +164,7 @@ export class Plan {
   #awaitsPreflight(each: ObservedInstance): boolean {
     if (this.isMoving(each) && !this.versionOf(each).template.task.exclusive) return false;
     this.#isUnchecked ??= listUncheckedNodes(this.context.state, this.service).length > 0;
-    return this.#isUnchecked && !this.isHeld;
+    return this.#isUnchecked && !this.isAtGate;
   }
 
   /** The instances that are unfinished after this change. A stopped pending task ends at once. */

@@ -9,7 +9,7 @@ import {
   findAwaitedService,
   findBeforeRollout,
   findFailedDependency,
-  findHoldAction,
+  findGateAction,
   findLostBeforeRollout,
   findPreflightChange,
   isInCycle,
@@ -36,14 +36,14 @@ import type { ServiceContext } from './spread.js';
 export function planService(context: ServiceContext, service: Service): ServiceChange | null {
   const applicationNodeId = planApplicationMove(context, service);
   if (applicationNodeId !== null) return { ...NO_CHANGE, applicationNodeId };
-  const { hold } = getVersion(service);
+  const { hold: gate } = getVersion(service);
   const hasHoldAction =
-    findHoldAction(context.state, service) !== null ||
+    findGateAction(context.state, service) !== null ||
     findPreflightChange(context.state, service, context.nowMs) !== null;
   const change =
-    hold === undefined || service.isRemoving
+    gate === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
-      : planHeld(context, service, hasHoldAction);
+      : planAtGate(context, service, hasHoldAction);
   const newPlaces = change?.start.length ? [] : planPlaces(context, service);
   // Every change updates the places and references, even an empty one.
   const hasItsPlaces = (): boolean =>
@@ -75,18 +75,22 @@ export const NO_CHANGE: ServiceChange = {
 };
 
 /** Keeps the previous version running while the desired one is held. */
-function planHeld(context: ServiceContext, service: Service, isDue: boolean): ServiceChange | null {
+function planAtGate(
+  context: ServiceContext,
+  service: Service,
+  isDue: boolean,
+): ServiceChange | null {
   const failure =
     findFailedDependency(context.state, service) ?? findLostBeforeRollout(context.state, service);
   if (failure !== null) return { ...NO_CHANGE, failure };
-  if (!isDue && isHoldOverdue(context, service))
+  if (!isDue && isGateOverdue(context, service))
     return { ...NO_CHANGE, failure: describeOverdue(context, service) };
   const running = asRunning(service);
   return running === service ? null : planInstances(new Plan(context, running, true));
 }
 
 /** The deadline does not run while the task does, or a rollout of a dependency. Both have their own. */
-function isHoldOverdue(context: ServiceContext, service: Service): boolean {
+function isGateOverdue(context: ServiceContext, service: Service): boolean {
   const { state, nowMs } = context;
   if (service.rollout.state !== 'progressing' || !isPastDeadline(context, service)) return false;
   const status = findBeforeRollout(state, service)?.status;
@@ -101,7 +105,7 @@ function isHoldOverdue(context: ServiceContext, service: Service): boolean {
 }
 
 function planInstances(plan: Plan): ServiceChange | null {
-  const { context, service, isHeld } = plan;
+  const { context, service, isAtGate } = plan;
   const { isRemoving, replicas, rollout, version, stableVersion, servedVersions } = service;
   const { all, silent, stops, forgotten, starts } = plan;
   for (const each of all)
@@ -122,14 +126,14 @@ function planInstances(plan: Plan): ServiceChange | null {
     // A version that has never had an instance is unproven, and must not become the stable one.
     const hasRun = plan.live().length > 0 || stableVersion === version;
     isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
-    if (isHeld) isDone = false;
+    if (isAtGate) isDone = false;
     else if (!isDone && isOverdue(plan)) {
       isDone = isNoWorse(plan);
       if (!isDone && rollout.state === 'progressing') failure = giveUp(plan);
     }
   }
   const hasServed =
-    !isHeld &&
+    !isAtGate &&
     servedVersions.at(-1) !== version &&
     all.some((each) => plan.isCurrent(each) && plan.isAvailable(each));
   const changes = stops.size + forgotten.size + starts.length;

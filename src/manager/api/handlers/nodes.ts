@@ -127,17 +127,17 @@ function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeVi
   const nowMs = leadership?.time.nowMs() ?? state.nowMs;
   const idleSlots = node.capacity.slots - node.used.slots;
   if (idleSlots <= 0) return undefined;
-  for (const held of listReservedCapacity(
+  for (const reserved of listReservedCapacity(
     node,
     leadership?.placement.scheduler.reservations ?? null,
     nowMs,
   )) {
-    if (held.reason !== 'runsAlone' && held.reason !== 'quarantine') continue;
-    const taskId = held.holder.id;
+    if (reserved.reason !== 'runsAlone' && reserved.reason !== 'quarantine') continue;
+    const taskId = reserved.holder.id;
     const endsAt = state.tasks.get(taskId)?.status.quarantinedUntil ?? 0;
     if (endsAt <= nowMs) continue;
     const until = toWallTime(state.clockSegments, endsAt);
-    return { taskId, running: held.reason === 'runsAlone', until, idleSlots };
+    return { taskId, running: reserved.reason === 'runsAlone', until, idleSlots };
   }
   return undefined;
 }

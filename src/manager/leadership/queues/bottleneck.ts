@@ -24,8 +24,8 @@ export function findBottleneck(
     return { code: 'paused', detail: pausedBy === null ? 'paused' : `paused by ${pausedBy}` };
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return null;
-  const hold = findQueueBlocker(state, queue, nowMs)?.limit;
-  if (hold === 'postponed') {
+  const blockingLimit = findQueueBlocker(state, queue, nowMs)?.limit;
+  if (blockingLimit === 'postponed') {
     const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
     return { code: 'postponed', detail };
   }
@@ -39,7 +39,7 @@ export function findBottleneck(
       detail: `rate limit: ${formatRate(rateLimit)}, spent for another ${formatDuration(spentUntil - nowMs)}`,
       quotaSpentUntil: toWallTime(state.clockSegments, spentUntil),
     };
-  if (hold === 'concurrency')
+  if (blockingLimit === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
   const { limit, nodeSlowed, noSuchNode } = pendingReasons;
   const capacity = pendingReasons.capacity + nodeSlowed;
@@ -47,7 +47,7 @@ export function findBottleneck(
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
   const isThrottled = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS && capacity >= limit;
-  if (hold === 'rateLimit' || isThrottled)
+  if (blockingLimit === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
   if (capacity > limit && nodeSlowed >= pendingReasons.capacity)
     return { code: 'nodeSlowed', detail: 'a node with room is slowed after failures' };

@@ -1,3 +1,33 @@
+/*
+ * A worker's session with the leader. Suppose that a worker is running ten tasks when the leader
+ * crashes. Three of the tasks finish before there is a new leader, and an earlier report was sent
+ * but never acknowledged. No task may be lost or run again because of that. So the worker keeps its
+ * attempts running, keeps every report until it is acknowledged, and tells the next leader which
+ * attempts it still has.
+ *
+ * `run` repeats three steps until the worker closes:
+ *
+ *   find       wait until one of the connections leads to a leader
+ *   register   declare the node and its attempts. The response has the number of the session, and
+ *              lists the attempts that still count. The worker stops the others
+ *   serve      read assignments and send reports, until the session ends in one of these ways:
+ *
+ *     lost           the connection broke, or that manager no longer leads
+ *     changed        the worker has something new to declare, such as other slots or a shutdown
+ *     unregistered   the cluster does not know the node
+ *     removed        an operator has removed the node. The worker pauses before it registers again
+ *     superseded     the node has a newer session. If another worker has made that session, this
+ *                    worker stops for good, or the two would take the node from each other for ever
+ *
+ * - The end of a session stops no attempt. Reports that were not acknowledged are sent again.
+ * - A finished attempt is declared like a running one until its report has been acknowledged.
+ * - After `lost` and `changed` the heartbeats continue, because the session outlives its leader.
+ * - Within a session, an update that is older than the last one is ignored. An update with an older
+ *   term shows that its sender has been deposed, and the worker leaves that manager.
+ *
+ * Reasons: docs/decisions/failover.md#sessions-outlive-their-leader.
+ */
+
 import { pause, waitAtMost } from '../client/retry.js';
 import type { Clock } from '../shared/clock.js';
 import type { Resources } from '../model/model.js';

@@ -15,12 +15,17 @@
  *
  * A rollout fails after more than `maxFailures` failures, at its progress deadline, or with its
  * `beforeRollout` task. A lost node is no failure. The fallback is the stable version, or else the
- * last that has served. There is none if either version is a single writer, and the new one may
- * have run: the old code might not understand the data.
+ * last that has served. There is no fallback if either version is a single writer and the new
+ * version may have run, because the old code might not understand the data.
+ *
+ * The rotation of a secret is the exception. If the new version differs from the stable version
+ * only in the values of its secrets (`rotationOf`), and has the same image digest, both run the
+ * same code. So even a database that has started with a wrong password will be rolled back, and
+ * will run with the previous values again.
  *
  * - A new version that runs the same as the current, stable one is complete at once.
- * - A version with a `hold` starts no instance until its dependencies and `beforeRollout` allow it.
- *   The previous version is kept running meanwhile.
+ * - A version with a rollout gate (stored as `hold`) starts no instance until its dependencies and
+ *   `beforeRollout` allow it. The previous version is kept running meanwhile.
  * - An automatic rollback also takes back the replicas that the update has added.
  * - At its deadline, a rollout that lacks only such added replicas is complete instead of failing.
  * - A rollback does not fail. After its deadline, one available replica is enough to end it, once

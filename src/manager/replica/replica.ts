@@ -1,3 +1,38 @@
+/*
+ * The loop around the Raft core. Suppose that a hundred clients each submit a task at the same
+ * moment. The core only computes what should happen. Something else has to write the entries, send
+ * them to the other managers, apply them once they are committed, and answer the callers. If it did
+ * that for each request by itself, the hundred tasks would cost a hundred syncs of the disk.
+ *
+ * So events (messages, ticks and finished writes) are stepped into the core as they arrive, and
+ * proposals are only queued. Both schedule one *iteration*, which runs after all input of that turn
+ * of the event loop has been read. An iteration does the following:
+ *
+ *   1. It begins one round of confirmation for all the reads that are waiting.
+ *   2. On the leader, it packs the queued commands into entries, and proposes them.
+ *   3. It takes the effects from the core, and executes them (effect-runner.ts).
+ *   4. It applies committed entries, and lets the leader's controllers react to the new state. It
+ *      returns to 2 while there is more to do, for about MAX_ITERATION_MS at most.
+ *   5. It sends new assignments to workers, and starts the next write (group-commit.ts).
+ *
+ * A replica is in one of these phases:
+ *
+ *   new        `start` has not loaded the state yet
+ *   running    this is the only phase that accepts proposals and reads
+ *   stopping   `stop` has tried to hand leadership over, and waits briefly for the last commits
+ *   stopped    nothing is stepped any more, and the storage is being closed or is closed
+ *   diverged   the state differs from the majority's. The replica takes no part in Raft and writes
+ *              nothing, but still reports its status
+ *   failed     a write has failed, or the core or `apply` has thrown. Nothing more is sent or written
+ *
+ * - Only one write is synced at a time. Whatever arrives meanwhile joins the next write.
+ * - A proposal resolves only after its entry has been committed and applied on this manager.
+ * - Time, random numbers, disk and network come in through ports, so the simulation runs this code.
+ *
+ * The parts of the loop are listed in src/manager/replica/README.md. The core's side of the
+ * contract is in raft/README.md.
+ */
+
 import type { Effects } from '../../../raft/effects.js';
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { type LogIndex, NO_SERVER, type ServerId } from '../../../raft/ids.js';
@@ -39,12 +74,7 @@ const MAX_SLEEP_MS = 500;
 /** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
 const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
 
-/**
- * One manager's copy of the cluster state, and the loop that drives its Raft core. Events are
- * stepped into the core as they arrive. An *iteration*, scheduled once after them, then proposes
- * queued commands, executes the core's effects, and starts the next write. The simulation runs the
- * same code: time, random numbers, disk and network come in through ports.
- */
+/** One manager's copy of the cluster state, and the loop that drives its Raft core. */
 export class Replica {
   readonly config: ManagerConfig;
   readonly members: Members;

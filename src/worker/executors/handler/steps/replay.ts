@@ -212,36 +212,76 @@ export class Replay {
 
   #addNote(entry: HistoryEntry, index: number): StoredCall | null {
     const note = decodeValue(entry.payload as SerializedValue) as Note;
-    if (note.type === 'noChildren')
-      return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
-    if (note.type === 'held') (this.#waits.get(entry.ref as number) as StoredCall).isHeld = true;
-    if (note.type === 'restart' || note.type === 'cursor') this.restartIndex = index;
-    if (note.type === 'input') this.input = note.input;
-    else if (note.type === 'openAtCancel') this.openAtCancel.set(note.index, new Set(note.steps));
-    else if (note.type === 'parts') this.#parts.set(entry.name, note.parts);
-    else if (note.type === 'timedOut') for (const name of note.steps) this.timedOut.add(name);
-    else if (note.type === 'nextInput') {
-      if (entry.name === '') this.continuedWith = note.payload;
-      else this.nextInputIndex = index;
-    } else if (note.type === 'awaited') this.awaitedMs = Math.max(this.awaitedMs, note.ms);
-    else if (note.type === 'restart') {
-      this.reads.clear();
-      this.cursors.clear();
-    } else if (note.type === 'cursor') {
-      if (note.payload === undefined) this.cursors.set(entry.name, note.read);
-      else {
-        this.cursors.delete(entry.name);
-        this.reads.get(entry.name)?.splice(note.read, 1, note.payload);
-      }
-    } else if (note.type === 'idle') this.#setBegun(-1);
-    else if (note.type === 'started') this.started.add(entry.name);
-    else if (note.type === 'notStarted') this.started.delete(entry.name);
-    else if (note.type === 'read') {
-      const reads = this.reads.get(entry.name) ?? [];
-      reads.push(note.payload);
-      this.reads.set(entry.name, reads);
+    const { name } = entry;
+    switch (note.type) {
+      case 'noChildren':
+        return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
+      case 'input':
+        this.input = note.input;
+        return null;
+      case 'nextInput':
+        if (name === '') this.continuedWith = note.payload;
+        else this.nextInputIndex = index;
+        return null;
+      case 'read':
+        this.#addRead(name, note.payload);
+        return null;
+      case 'cursor':
+        this.restartIndex = index;
+        this.#addCursor(name, note);
+        return null;
+      case 'restart':
+        this.restartIndex = index;
+        this.reads.clear();
+        this.cursors.clear();
+        return null;
+      case 'awaited':
+        this.awaitedMs = Math.max(this.awaitedMs, note.ms);
+        return null;
+      case 'started':
+        this.started.add(name);
+        return null;
+      case 'notStarted':
+        this.started.delete(name);
+        return null;
+      case 'timedOut':
+        for (const step of note.steps) this.timedOut.add(step);
+        return null;
+      case 'openAtCancel':
+        this.openAtCancel.set(note.index, new Set(note.steps));
+        return null;
+      case 'parts':
+        this.#parts.set(name, note.parts);
+        return null;
+      case 'held':
+        (this.#waits.get(entry.ref as number) as StoredCall).isHeld = true;
+        return null;
+      case 'idle':
+        this.#setBegun(-1);
+        return null;
+      case 'logged':
+        // This note only carries a `seen`, which `add` has counted.
+        return null;
+      default:
+        // A new kind of note does not compile until it has a case. This must not throw, because
+        // during an upgrade the history can contain notes that a newer worker has written.
+        note satisfies never;
+        return null;
     }
-    return null;
+  }
+
+  #addRead(name: string, payload: SerializedValue | null): void {
+    const reads = this.reads.get(name) ?? [];
+    reads.push(payload);
+    this.reads.set(name, reads);
+  }
+
+  #addCursor(name: string, { read, payload }: Extract<Note, { type: 'cursor' }>): void {
+    if (payload === undefined) this.cursors.set(name, read);
+    else {
+      this.cursors.delete(name);
+      this.reads.get(name)?.splice(read, 1, payload);
+    }
   }
 
   #setBegun(seen: number): void {

@@ -1,3 +1,39 @@
+/*
+ * One run of a handler with steps. Suppose that a handler charges a card in a step, and then sleeps
+ * for three days. The worker must store the charge before the handler learns of it, and must notice
+ * that the handler now only waits, so that the task can give up its slot. Three days later, another
+ * run executes the same code from its first line (replay.ts).
+ *
+ * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
+ * its answers only from that history. So a first run and a replay are the same code. Whenever the
+ * handler has reacted to all that it has got, `#advance` gives it the next answer. If there is no
+ * answer to give, it starts the bodies that are due (bodies.ts), and then sees if the run can end.
+ *
+ * A run is in one of these phases (phase.ts):
+ *
+ *   running      the handler makes calls, and gets answers
+ *   finishing    the handler has returned, thrown or called `continueAsNew`. The steps that it has
+ *                called still run to their end, and new calls get no answer
+ *   aborting     the attempt cannot go on, for example because a step name was used twice. No
+ *                further answer is given, and no further body starts
+ *   suspending   the run has ended in this turn of the event loop, because the handler only waits.
+ *                A call that comes now may just be middleware that reacts to the suspension
+ *   suspended    if the handler goes on now, it was awaiting something outside its steps. The
+ *                suspension came too early, and the task is resumed (linger.ts)
+ *   ended        the run has ended in any other way, or its task has been resumed
+ *
+ * Two things can happen in any phase. A *cancel* is an entry of the history: the handler gets it as
+ * an error, and may run more steps to undo its work. A *stop* comes from the worker, for example at
+ * a timeout or a shutdown: no further body starts, and a run that would wait ends instead.
+ *
+ * - The handler gets one answer in each turn of the event loop, in the order of the history.
+ * - A run ends exactly once, and only when no body runs and no write is under way.
+ * - When a run has ended, its open steps reject, so that the locks around them are released
+ *   (unanswered.ts). On a worker that is closing they stay open, and nothing is thrown.
+ *
+ * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md.
+ */
+
 import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
 import type { SerializedValue } from '../../../../model/payload.js';
@@ -33,8 +69,10 @@ import {
 import { Checkpoints } from './checkpoints.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
 import { HistorySync, type NewEntry, type StoredHistory } from './history.js';
+import { LastNotes } from './last-notes.js';
 import { Linger } from './linger.js';
 import type { ParsedInput } from './parsed-input.js';
+import { Phase } from './phase.js';
 import { type CallKind, type Note, Replay, toKey } from './replay.js';
 import {
   checkName,
@@ -50,10 +88,7 @@ import { restoreParts } from './stored-values.js';
 import { Turns } from './turns.js';
 import { UnansweredSteps } from './unanswered.js';
 
-/**
- * The steps, waits and checkpoints of one run of a handler. A call only adds entries to the history,
- * and the handler gets its answers only from there, so a first run and a replay are the same code.
- */
+/** The steps, waits and checkpoints of one run of a handler. */
 export class Steps {
   readonly #host: StepsHost;
   readonly #mask: SecretMask;
@@ -64,6 +99,7 @@ export class Steps {
   readonly #bodies: Bodies;
   readonly #added: AddedSteps;
   readonly #unanswered: UnansweredSteps;
+  readonly #lastNotes: LastNotes;
   readonly #turns = new Turns();
   readonly #names = new Set<string>();
   readonly #waitCounts = new Map<string, number>();
@@ -74,22 +110,13 @@ export class Steps {
   #seen = 0;
   /** `#seen` after the last answer that was not the value of a step. */
   #beginsAt = 0;
-  /** How far earlier runs are known to have come, and where this one has last logged. */
+  /** How far earlier runs are known to have come. */
   readonly #replayedThrough: number;
-  #loggedAt = -1;
   /** The notes of a task that has no history yet, and may never need one. Otherwise null. */
   #deferredNotes: NewEntry[] | null;
   #unstoredNotes = 0;
   readonly #storedErrors = new Set<unknown>();
-  #cancel: StoppedError | null = null;
-  #stopReason: StopReason | null = null;
-  #handlerEnd: RunEnd | { readonly type: 'continued' } | null = null;
-  #abortion: RunEnd | null = null;
-  #hasLastNotes = false;
-  #hasTimedOutInStep = false;
-  #hasEnded = false;
-  /** new: the run has suspended in this turn of the event loop, in which middleware reacts to that. */
-  #suspension: 'none' | 'new' | 'settled' = 'none';
+  readonly #phase = new Phase();
   #isScheduled = false;
 
   constructor(host: StepsHost, { entries, values }: StoredHistory) {
@@ -117,14 +144,17 @@ export class Steps {
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
       open: this.#open,
-      isEnding: () => this.#stopReason !== null || this.#abortion !== null,
-      isCancelled: () => this.#cancel !== null,
+      isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
+      isCancelled: () => this.#phase.cancel !== null,
       hasUnstoredNotes: () => this.#unstoredNotes > 0,
       append: (call, fields) => this.#append(call, fields),
       note: (note, name) => this.#note(note, name),
       abort: (error) => this.#abort(error),
       onChange: () => this.#sync.isBusy || this.#schedule(),
     });
+    this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
+      this.#note(note),
+    );
     const { unreadable } = this.#replay;
     if (unreadable !== null) this.#abort(this.#restoreError(unreadable));
   }
@@ -161,7 +191,7 @@ export class Steps {
   #hasEarlierWait(name: string): boolean {
     for (const call of this.#open.values()) {
       if (call.seen === this.#seen) break;
-      const isCancelled = call.isCancellable && this.#cancel !== null;
+      const isCancelled = call.isCancellable && this.#phase.cancel !== null;
       if (call.kind === 'wait' && call.name === name && !isCancelled) return true;
     }
     return false;
@@ -201,14 +231,18 @@ export class Steps {
     this.#onCall();
     try {
       this.#requireOutsideBody(name);
-      if (this.#isOver) return forever();
+      if (this.#phase.name !== 'running') return forever();
       const payload = encodeStored(name, input, this.#mask);
       // A cancel that this history has inherited must not be passed on for ever.
-      if (this.#cancel === null && this.continuedWith !== null && this.#replay.cancelIndex === 1)
+      if (
+        this.#phase.cancel === null &&
+        this.continuedWith !== null &&
+        this.#replay.cancelIndex === 1
+      )
         this.#noticeCancel(1);
-      if (this.#cancel !== null) return Promise.reject(this.#cancel);
+      if (this.#phase.cancel !== null) return Promise.reject(this.#phase.cancel);
       this.#append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
-      this.#handlerEnd = { type: 'continued' };
+      this.#phase.finish({ type: 'continued' });
       this.#schedule();
       return forever();
     } catch (error) {
@@ -242,7 +276,7 @@ export class Steps {
     this.#onCall();
     if (
       this.#unanswered.hasRejected ||
-      (this.#abortion !== null && this.#callCount > 0 && !this.#isInBody)
+      (this.#phase.isAborted && this.#callCount > 0 && !this.#isInBody)
     )
       return this.#unanswered.create();
     try {
@@ -267,7 +301,7 @@ export class Steps {
             this.#sync.write(written, (isStored) => {
               if (isStored) resolve();
               else if (!mayCatch) {
-                this.#abortion ??= { type: 'stopped', reason: 'superseded' };
+                this.#phase.abort({ type: 'stopped', reason: 'superseded' });
                 this.#schedule();
               } else
                 reject(
@@ -283,7 +317,7 @@ export class Steps {
 
   /** Settles like `work`. Until then the handler gets no other answer, and is not suspended. */
   inTurn<Value>(work: Promise<Value>): Promise<Value> {
-    if (this.#isInBody || this.#hasEnded) return work;
+    if (this.#isInBody || this.#phase.hasEnded) return work;
     return new Promise((resolve, reject) => this.#answer(work, resolve, reject));
   }
 
@@ -299,13 +333,13 @@ export class Steps {
   /** Whether a line or progress of the calling code is new. It is not if an earlier run came here. */
   admitOutput(): boolean {
     if (this.#isInBody) return true;
-    this.#loggedAt = this.#seen;
+    this.#lastNotes.loggedAt = this.#seen;
     return this.#seen > this.#replayedThrough;
   }
 
   /** Fails the attempt, unless the error is the cancel, which every open wait throws. Says which. */
   onUncaughtError(error: unknown): boolean {
-    if (this.#cancel !== null && error === this.#cancel) return false;
+    if (this.#phase.cancel !== null && error === this.#phase.cancel) return false;
     this.#abort(error);
     return true;
   }
@@ -317,19 +351,24 @@ export class Steps {
 
   /** No body starts any more. The handler continues in another attempt. */
   stop(reason: StopReason): void {
-    if (this.#stopReason === null && this.#abortion === null && !this.#hasEnded) {
-      const suspend = () => void this.#host.port.suspendAfterStop().catch(() => {});
-      if (stoppedState(reason) === 'released' && this.#bodies.isInBackoff) suspend();
-      const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
-      if (steps !== null) {
-        this.#hasTimedOutInStep = true;
-        const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
-        this.#sync.write(entry, (isStored) => isStored && suspend());
-      }
-    }
-    this.#stopReason ??= reason;
+    const isUnderWay = !this.#phase.isAborted && !this.#phase.hasEnded;
+    this.#phase.stop ??= { reason, isTimeoutInStep: isUnderWay && this.#suspendIfFree(reason) };
     if (reason === 'superseded') this.#sync.close();
     this.#schedule();
+  }
+
+  /**
+   * Turns a stop into a suspension if the stop must not cost the task an attempt. Returns whether
+   * the stop is a timeout inside the steps.
+   */
+  #suspendIfFree(reason: StopReason): boolean {
+    const suspend = () => void this.#host.port.suspendAfterStop().catch(() => {});
+    if (stoppedState(reason) === 'released' && this.#bodies.isInBackoff) suspend();
+    const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
+    if (steps === null) return false;
+    const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
+    this.#sync.write(entry, (isStored) => isStored && suspend());
+    return true;
   }
 
   /** A wait that has lost a race must not suspend the task while its middleware finishes. */
@@ -342,17 +381,17 @@ export class Steps {
     const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
     const isFinal = errors.some((error) => this.#storedErrors.has(error));
     // An AggregateError of the cancel and of a failed undoing is a failure.
-    const isCancel = errors.includes(this.#cancel) && !isFinal;
-    if (this.#cancel !== null && (end.type === 'returned' || isCancel))
-      this.#handlerEnd ??= { type: 'stopped', reason: 'cancelled' };
-    else this.#handlerEnd ??= end.type === 'threw' ? { ...end, isFinal } : end;
+    const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
+    if (this.#phase.cancel !== null && (end.type === 'returned' || isCancel))
+      this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
+    else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
     this.#schedule();
   }
 
   /** The handler's own code has gone on. If the run has suspended, that was too early. */
   onContinued(): void {
-    if (this.#suspension === 'none') return;
-    this.#suspension = 'none';
+    if (this.#phase.name !== 'suspending' && this.#phase.name !== 'suspended') return;
+    this.#phase.end('ended');
     const ms = this.#linger.measure(this.#host.hasNoticedStop() || this.#host.hasMiddleware());
     if (ms === null) return;
     const entries = [{ ...toEntry({ type: 'awaited', ms }), name: 'awaited' }];
@@ -360,18 +399,14 @@ export class Steps {
   }
 
   #onCall(): void {
-    if (!this.#hasEnded) this.#linger.onActivity();
+    if (!this.#phase.hasEnded) this.#linger.onActivity();
     else if (this.#unanswered.hasRejected) return;
-    else if (this.#suspension !== 'new' || !this.#host.hasMiddleware()) this.onContinued();
+    else if (this.#phase.name !== 'suspending' || !this.#host.hasMiddleware()) this.onContinued();
   }
 
   get #scope(): Scope | null {
     const scope = scopes.getStore();
     return scope?.owner === this.#host ? scope : null;
-  }
-
-  get #isOver(): boolean {
-    return this.#handlerEnd !== null || this.#abortion !== null || this.#hasEnded;
   }
 
   get #isInBody(): boolean {
@@ -386,7 +421,7 @@ export class Steps {
   ): Promise<unknown> {
     this.#onCall();
     const drop = () => (kind === 'step' ? this.#unanswered.create() : forever());
-    if (this.#isOver && !this.#isInBody) return drop();
+    if (this.#phase.name !== 'running' && !this.#isInBody) return drop();
     try {
       this.#admit(kind, name);
       const key = toKey(name, kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null);
@@ -401,11 +436,11 @@ export class Steps {
       const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
       // A wait can fail while the handler awaits a step, and be awaited afterwards.
       if (kind !== 'step') call.answer.catch(() => {});
-      if (isCancellable && this.#cancel !== null && (stored?.nonCancellable ?? true))
+      if (isCancellable && this.#phase.cancel !== null && (stored?.nonCancellable ?? true))
         this.#rejectAsCancelled(call);
       else {
         // A handler that has noticed its stop may be on a path that its next run does not take.
-        if (kind === 'step' || stored !== undefined || this.#stopReason === null)
+        if (kind === 'step' || stored !== undefined || this.#phase.stop === null)
           begin(call, stored === undefined);
         this.#open.set(key, call);
         this.#follow(call);
@@ -450,7 +485,7 @@ export class Steps {
   /** Turns a step into a failure, so that a retry runs it again, and fails the task. */
   #onLostPartRead(name: string, error: Error): void {
     if (this.#isInBody) (this.#scope as Scope).isRefused = true;
-    if (this.#abortion !== null) return;
+    if (this.#phase.isAborted) return;
     this.#append({ name, isCancellable: true }, describeFailure(error, this.#mask));
     this.#abort(error);
   }
@@ -460,7 +495,7 @@ export class Steps {
   }
 
   #abort(error: unknown): void {
-    this.#abortion ??= { type: 'aborted', error };
+    this.#phase.abort({ type: 'aborted', error });
     this.#sync.dropChildren();
     this.#schedule();
   }
@@ -502,7 +537,7 @@ export class Steps {
     const stored = this.#replay.calls.get(call.key);
     const outcome = stored?.outcome;
     if (outcome) {
-      const turn = this.#cancel === null ? this.#added.getTurn(call, outcome) : outcome.index;
+      const turn = this.#phase.cancel === null ? this.#added.getTurn(call, outcome) : outcome.index;
       this.#turns.add(turn, () => this.#deliver(call, outcome.entry, outcome.index));
     } else if (stored?.isInBackoff) this.#bodies.backoffs.add(call);
     else if (call.kind === 'step') this.#bodies.due.add(call);
@@ -513,7 +548,7 @@ export class Steps {
     this.#bodies.backoffs.delete(call);
     if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
     if (kind !== 'step') this.#beginsAt = this.#seen;
-    if (code === 'cancelled' && this.#cancel !== null) call.reject(this.#cancel);
+    if (code === 'cancelled' && this.#phase.cancel !== null) call.reject(this.#phase.cancel);
     else if (kind === 'failure' || code !== undefined) {
       const thrown = kind === 'failure' ? this.#restoreError(payload) : toWaitError(call, error);
       this.#storedErrors.add(thrown);
@@ -545,7 +580,8 @@ export class Steps {
   /** Managers end the open waits. A step that may have begun still runs, so its outcome is known. */
   #deliverCancel(): boolean {
     const index = this.#replay.cancelIndex;
-    if (index === null || this.#cancel !== null || this.#turns.hasAnswerBefore(index)) return false;
+    if (index === null || this.#phase.cancel !== null || this.#turns.hasAnswerBefore(index))
+      return false;
     // The handler has not yet made the calls that it made before the cancel.
     if (this.#open.size === 0 && this.#seen <= this.#replayedThrough) return false;
     this.#noticeCancel(index);
@@ -553,10 +589,10 @@ export class Steps {
   }
 
   #noticeCancel(index: number): void {
-    this.#cancel = new StoppedError('cancelled', 'cancelled');
+    this.#phase.cancel = new StoppedError('cancelled', 'cancelled');
     this.#beginsAt = this.#seen = Math.max(this.#seen, index + 1);
     for (const call of this.#bodies.onCancel(index)) this.#rejectAsCancelled(call);
-    this.#host.onCancel(this.#cancel);
+    this.#host.onCancel(this.#phase.cancel);
   }
 
   #rejectAsCancelled(call: Call): void {
@@ -565,13 +601,13 @@ export class Steps {
     if (call.kind === 'step') this.#unanswered.calls.add(call);
     this.#turns.reserve()(() => {
       this.#unanswered.calls.delete(call);
-      call.reject(this.#cancel);
+      call.reject(this.#phase.cancel);
     });
   }
 
   /** Advances after the handler has reacted to all that it has got so far. */
   #schedule(): void {
-    if (this.#isScheduled || this.#hasEnded) return;
+    if (this.#isScheduled || this.#phase.hasEnded) return;
     this.#isScheduled = true;
     this.#bodies.backoffs.wake();
     this.#host.clock.soon(() => {
@@ -588,17 +624,19 @@ export class Steps {
   }
 
   #advance(): void {
-    if (this.#hasEnded) return;
-    if (this.#abortion === null) {
+    if (this.#phase.hasEnded) return;
+    if (!this.#phase.isAborted) {
       if (this.#wouldSkipOutcome() && this.#lingers()) return;
       const isCancelDelayed =
-        this.#cancel === null && this.#handlerEnd === null && this.#added.delayCancel(this.#turns);
+        this.#phase.cancel === null &&
+        this.#phase.name === 'running' &&
+        this.#added.delayCancel(this.#turns);
       if (!isCancelDelayed && (this.#deliverCancel() || this.#turns.deliverNext())) {
         this.#linger.onActivity();
         this.#schedule();
         return;
       }
-      if (!isCancelDelayed && !this.#turns.isEmpty && this.#handlerEnd === null) return;
+      if (!isCancelDelayed && !this.#turns.isEmpty && this.#phase.name === 'running') return;
       this.#bodies.start(isCancelDelayed);
     }
     const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
@@ -607,46 +645,47 @@ export class Steps {
       return;
     }
     if (end === null || (end.type === 'suspended' && this.#lingers())) return;
-    this.#writeLastNotes(end);
+    this.#lastNotes.write(end, this.#phase.stop);
     if (!this.#sync.isBusy) this.#end(end);
   }
 
   #end(end: RunEnd): void {
-    this.#hasEnded = true;
-    this.#sync.close();
-    this.#linger.onRunEnd();
     const steps = [...this.#open.values()].filter(({ kind }) => kind === 'step');
     // A handler whose steps reject goes on for that reason, which must not resume its task.
-    if (end.type === 'suspended' && this.#handlerEnd === null && steps.length === 0) {
-      this.#suspension = 'new';
+    const mayResume =
+      end.type === 'suspended' && this.#phase.name === 'running' && steps.length === 0;
+    this.#phase.end(mayResume ? 'suspending' : 'ended');
+    this.#sync.close();
+    this.#linger.onRunEnd();
+    if (mayResume)
       this.#host.clock.soon(() => {
-        if (this.#suspension === 'new') this.#suspension = 'settled';
+        if (this.#phase.name === 'suspending') this.#phase.end('suspended');
       });
-    }
     this.#host.onEnd(end);
     if (!this.#host.isWorkerClosing()) this.#unanswered.reject(steps, describeEnd(end));
   }
 
   /** Whether the next answer would overtake that of a stored call which this run has not made yet. */
   #wouldSkipOutcome(): boolean {
-    const cancelIndex = this.#cancel === null ? this.#replay.cancelIndex : null;
+    const cancelIndex = this.#phase.cancel === null ? this.#replay.cancelIndex : null;
     const next = Math.min(this.#turns.nextIndex, cancelIndex ?? Number.POSITIVE_INFINITY);
     return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
   }
 
   #lingers(): boolean {
-    const mayGoOn = this.#handlerEnd === null && this.#stopReason === null;
+    const mayGoOn = this.#phase.name === 'running' && this.#phase.stop === null;
     return mayGoOn && this.#linger.wait(() => this.#schedule());
   }
 
   /** For a run in which nothing is under way. Returns null while the handler runs other code. */
   #findEnd(): RunEnd | null {
-    if (this.#abortion !== null) return this.#abortion;
+    const { abortion, handlerEnd, stop } = this.#phase;
+    if (abortion !== null) return abortion;
     const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
-      this.#handlerEnd === null ? !isAbandoned : kind === 'step',
+      handlerEnd === null ? !isAbandoned : kind === 'step',
     );
-    if (!isWaiting && this.#handlerEnd?.type !== 'continued') return this.#handlerEnd;
-    if (this.#stopReason !== null) return { type: 'stopped', reason: this.#stopReason };
+    if (!isWaiting && handlerEnd?.type !== 'continued') return handlerEnd;
+    if (stop !== null) return { type: 'stopped', reason: stop.reason };
     const { length } = this.#sync;
     if (!isWaiting) {
       const { nextInputIndex } = this.#replay;
@@ -662,22 +701,5 @@ export class Steps {
         })),
       ),
     };
-  }
-
-  /** Tells the next run what the other entries do not show. */
-  #writeLastNotes(end: RunEnd): void {
-    const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
-    if (!hasHandlerEnded && this.#loggedAt > this.#replay.seen) this.#note({ type: 'logged' });
-    this.#loggedAt = -1;
-    this.#bodies.withdrawStarts();
-    if (end.type === 'suspended' || this.#hasLastNotes) return;
-    this.#hasLastNotes = true;
-    const hasFailed =
-      this.#stopReason === null
-        ? end.type === 'threw' && !end.isFinal
-        : hasHandlerEnded && this.#stopReason === 'timeout' && !this.#hasTimedOutInStep;
-    if (hasFailed && this.#checkpoints.wasRead) this.#note({ type: 'restart' });
-    if ((hasFailed || this.#stopReason !== null) && this.#bodies.outcomes === 'complete')
-      this.#note({ type: 'idle' });
   }
 }

@@ -1,0 +1,71 @@
+import type { StoppedError } from '../../errors.js';
+import type { StopReason } from '../../executor.js';
+import type { RunEnd } from './calls.js';
+
+/** How the handler has ended. `continued` means that it has called `continueAsNew`. */
+type HandlerResult = RunEnd | { readonly type: 'continued' };
+
+type Stage =
+  | { readonly name: 'running' }
+  | { readonly name: 'finishing'; readonly handlerEnd: HandlerResult }
+  | { readonly name: 'aborting'; readonly end: RunEnd }
+  | { readonly name: 'suspending' | 'suspended' | 'ended'; readonly isAborted: boolean };
+
+/** The worker's request to end the attempt. */
+interface Stop {
+  readonly reason: StopReason;
+  /** The stop is a timeout that costs the running steps a try, and the task no attempt. */
+  readonly isTimeoutInStep: boolean;
+}
+
+/**
+ * How far a run has come on the way to its end. The model at the top of steps.ts describes the
+ * phases. A run never returns to an earlier phase, so its first reason to end is the one that counts.
+ */
+export class Phase {
+  /** The error that cancelled calls throw, once the handler has reached the cancel in its history. */
+  cancel: StoppedError | null = null;
+  /** The first stop. Like a cancel it can come in any phase, and the handler may still finish. */
+  stop: Stop | null = null;
+  #stage: Stage = { name: 'running' };
+
+  get name(): Stage['name'] {
+    return this.#stage.name;
+  }
+
+  /** Whether the worker has been told how the run has ended. */
+  get hasEnded(): boolean {
+    return 'isAborted' in this.#stage;
+  }
+
+  /** Whether something has aborted the run, before or after its end. */
+  get isAborted(): boolean {
+    const stage = this.#stage;
+    return 'isAborted' in stage ? stage.isAborted : stage.name === 'aborting';
+  }
+
+  /** How the handler has ended while the run is `finishing`, and otherwise null. */
+  get handlerEnd(): HandlerResult | null {
+    return this.#stage.name === 'finishing' ? this.#stage.handlerEnd : null;
+  }
+
+  /** How the run will end while it is `aborting`, and otherwise null. */
+  get abortion(): RunEnd | null {
+    return this.#stage.name === 'aborting' ? this.#stage.end : null;
+  }
+
+  finish(handlerEnd: HandlerResult): void {
+    if (this.name === 'running') this.#stage = { name: 'finishing', handlerEnd };
+  }
+
+  abort(end: RunEnd): void {
+    const stage = this.#stage;
+    if ('isAborted' in stage) this.#stage = { ...stage, isAborted: true };
+    else if (stage.name !== 'aborting') this.#stage = { name: 'aborting', end };
+  }
+
+  /** Ends the run, or moves a run that has ended on to a later phase. */
+  end(name: 'suspending' | 'suspended' | 'ended'): void {
+    this.#stage = { name, isAborted: this.isAborted };
+  }
+}

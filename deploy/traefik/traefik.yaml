@@ -39,6 +39,8 @@ services:
             websecure:
               address: ':443'
               asDefault: true
+              # The time for a whole request to arrive. The default of 60 s would cut off slow uploads.
+              transport: { respondingTimeouts: { readTimeout: 30m } }
               http: { tls: { certResolver: letsencrypt } }
             local: { address: '127.0.0.2:7100' }
           certificatesResolvers:

@@ -32,6 +32,7 @@ export const ALERT_LEVELS = {
   scheduleFailing: 'bad',
   serviceDegraded: 'bad',
   serviceBlocked: 'warn',
+  proxySilent: 'bad',
   spreadUneven: 'warn',
   imageVolumeNotKept: 'warn',
   rolloutFailed: 'bad',

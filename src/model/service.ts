@@ -8,6 +8,7 @@ import type { ClusterTime } from './time.js';
 import { fromTemplate } from './workflow.js';
 import { SERVICE_ROWS } from './options/service.js';
 import { isSoleWriter, volumesOf } from './volume.js';
+import type { RouteClaim, ServiceRoute } from './route.js';
 import type { SecretPins } from './secret.js';
 
 export const MAX_SERVICES = 1000;
@@ -201,34 +202,6 @@ export const withoutSurge = (update: ServiceSettings['update']): ServiceSettings
   maxUnavailable: Math.max(1, update.maxUnavailable),
 });
 
-/* A host and a path prefix become part of a rule, so they can hold nothing of its syntax. */
-const HOST_NAME = '[a-z0-9-]{1,63}(\\.[a-z0-9-]{1,63})*';
-export const ROUTE_HOST_PATTERN = `^${HOST_NAME}$`;
-export const PATH_PREFIX_PATTERN = '^/[A-Za-z0-9._~/-]*$';
-/** A host, or `*.` and a domain for all hosts below that domain. */
-export const HOST_GRANT_PATTERN = `^(\\*\\.)?${HOST_NAME}$`;
-
-export const isHostGranted = (grants: readonly string[], host: string): boolean =>
-  grants.some((grant) => (grant.startsWith('*.') ? host.endsWith(grant.slice(1)) : host === grant));
-
-/** A router of Traefik. It has either a `rule`, or a `host`, a `pathPrefix` or both. */
-export interface ServiceRoute {
-  readonly rule?: string;
-  readonly host?: string;
-  readonly pathPrefix?: string;
-  readonly port?: string;
-  readonly entryPoints?: readonly string[];
-  readonly middlewares?: readonly string[];
-  readonly tls?: { readonly certResolver?: string };
-}
-
-/** The rule of a route, in the syntax of Traefik. */
-export const toRule = ({ rule, host, pathPrefix }: ServiceRoute): string =>
-  rule ??
-  [host && `Host(\`${host}\`)`, pathPrefix && `PathPrefix(\`${pathPrefix}\`)`]
-    .filter(Boolean)
-    .join(' && ');
-
 /** What a definition says beside the template. A change of these replaces no instance. */
 export interface ServiceSettings {
   readonly id: string;
@@ -349,6 +322,8 @@ export interface Service extends ServiceSettings {
   /** Where its replicas belong, sorted by node. Default: nowhere yet. */
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
+  /** Missing if it has no route, or has not changed since cluster version 4 (queries/routes.ts). */
+  readonly routeClaims?: readonly RouteClaim[];
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;

@@ -18,6 +18,8 @@ export interface ClusterSettings {
    * Set by the leader.
    */
   readonly managerFlags: Readonly<Record<number, Readonly<Record<string, number>>>> | null;
+  /** Set by the leader once a proxy has fetched the routes. Needs cluster version 4. */
+  readonly hasProxy?: true;
 }
 
 export const DEFAULT_SETTINGS: ClusterSettings = {

@@ -72,12 +72,18 @@ export const RULES = {
   portBind: { since: 2 },
   /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */
   preemption: { since: 2 },
+  /** The settings say whether the cluster has ever had a proxy (controllers/proxy.ts). */
+  proxyRemembered: { since: 4 },
   /** Purging a task that has not succeeded frees its unique key. */
   purgeFreesUniqueKey: { since: 2 },
   /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
   quotas: { since: 2 },
   /** A worker whose session is newer than that of its lost node may reconnect. */
   rejoinAfterRestore: { since: 3 },
+  /** A service stores since when it has had each part of its route (queries/routes.ts). */
+  routeClaims: { since: 4 },
+  /** A route can have `hosts`. */
+  routeHosts: { since: 4 },
   /** A quarantine separates jobs from each other, and not from instances of services. */
   servicesIgnoreQuarantine: { since: 2 },
   /** A success counts as a node's recovery, if its attempt began after the node's failures did. */

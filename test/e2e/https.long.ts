@@ -1,6 +1,10 @@
 /** deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and Pebble. */
 import { exec } from 'node:child_process';
 import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { request as httpsRequest } from 'node:https';
+import { text } from 'node:stream/consumers';
+import { MAX_PROXY_SILENCE_MS } from '../../src/manager/shared/proxy-polls.js';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
@@ -183,6 +187,15 @@ async function checkSites(t: Test): Promise<void> {
     'a crash keeps the certificate',
   );
   t.equal(pebble.countOrders(), 2);
+
+  await pebble.setAddress('moved.example', '127.0.0.1');
+  const hosts = ['moved.example', 'wiki.example', 'www.wiki.example'];
+  await deploy('wiki', '3', { route: { hosts } });
+  const [first, second] = [
+    await untilServed(pebble, 'wiki.example', '3'),
+    await untilServed(pebble, 'www.wiki.example', '3'),
+  ];
+  t.not(first.serial, second.serial, 'each host has a certificate, although one has moved away');
 }
 
 async function checkMistakes(t: Test): Promise<void> {
@@ -212,8 +225,45 @@ async function checkMistakes(t: Test): Promise<void> {
   t.match(await untilServed(pebble, 'shop.example', '1'), { serial }, 'an update keeps it too');
   t.equal(pebble.countOrders(), 1);
 
-  await run('quorate tokens revoke traefik', `quorate cancel ${await listInstances()}`);
+  const upload = uploadSlowly(setup);
+  await upload.started;
+  await run('quorate tokens revoke traefik');
+  const hasAlert = async (): Promise<boolean> => {
+    await sleep(systemClock, 1000);
+    return (await setup.client.cluster.getAlerts()).some(({ code }) => code === 'proxySilent');
+  };
+  t.notOk(await hasAlert());
+  // The silence must last for longer than a wait may.
+  await sleep(systemClock, MAX_PROXY_SILENCE_MS);
+  await waitFor('the alert', hasAlert);
+  t.match(await run('quorate status || true'), /No proxy has fetched the routes/);
+  t.equal(await upload.finish(), '200 2 bytes', 'an upload may take more than a minute');
+
+  await run(`quorate cancel ${await listInstances()}`);
   await expectUnhealthy(t, setup, /response code: 401/, /Traefik has no routes from the managers/);
+}
+
+/** Sends the first byte of a body through Traefik, and the second byte when the test says so. */
+function uploadSlowly({ node }: Setup) {
+  const request = httpsRequest({
+    hostname: node.address,
+    servername: 'shop.example',
+    rejectUnauthorized: false,
+    method: 'POST',
+    path: '/upload',
+    headers: { host: 'shop.example', 'content-length': 2 },
+  });
+  const answer = once(request, 'response').then(
+    async ([response]) => `${response.statusCode} ${await text(response)}`,
+    (error: Error) => error.message,
+  );
+  return {
+    started: new Promise((resolve) => request.write('a', resolve)),
+    finish: (): Promise<string> => {
+      request.end('b');
+      return answer;
+    },
+  };
 }
 
 async function checkCertificates(t: Test): Promise<void> {

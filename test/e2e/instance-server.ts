@@ -4,13 +4,20 @@
  */
 import { existsSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
 
 const { VERSION, QUORATE_PORT_HTTP, QUORATE_TASK_ID, SICK_DIR, REQUIRED_HOST } = process.env;
 const WARM_UP_SECONDS = 1;
 
 process.stdout.write(`version ${VERSION} starts\n`);
 if (VERSION === 'exits') throw new Error('DATABASE_URL is not set');
-createServer(({ url, headers }, response) => {
+createServer((request, response) => {
+  const { url, headers } = request;
+  if (url === '/upload')
+    return text(request).then(
+      (body) => response.end(`${body.length} bytes`),
+      () => response.destroy(),
+    );
   if (url === '/crash') process.exit(3);
   if (REQUIRED_HOST !== undefined && headers.host !== REQUIRED_HOST) return response.destroy();
   const isSick = VERSION === 'neverReady' || existsSync(`${SICK_DIR}/${QUORATE_TASK_ID}`);

@@ -137,8 +137,9 @@ const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
 
 function formatProblem({ blocked, warnings, rollout: { failure } }: ServiceSummary): string {
   const failed = failure && `version ${failure.version} failed: ${failure.reason}`;
-  const outdated = warnings?.find(({ code }) => code === 'secretOutdated')?.text;
-  return sanitize(blocked ?? failed ?? outdated ?? '-');
+  const urgent = ['routeConflict', 'routeInvalid', 'secretOutdated'];
+  const warning = warnings?.find(({ code }) => urgent.includes(code))?.text;
+  return sanitize(blocked ?? failed ?? warning ?? '-');
 }
 
 const formatServices = (services: readonly ServiceSummary[]): string =>

@@ -56,13 +56,16 @@ import {
   runsTheSame,
 } from '../queries/services.js';
 import { followReferences } from '../queries/addresses.js';
+import { withRouteClaims } from '../queries/routes.js';
+import { hasRule } from '../../model/versions.js';
 import type { ApplyContext } from '../state/state.js';
 
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */
 export function putService(context: ApplyContext, service: Service, isEvent = true): void {
   const { state, index } = context;
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
-  putWithPlaces(context, { ...followReferences(state, service, state.nowMs), revision: index });
+  const claimed = hasRule(state, 'routeClaims') ? withRouteClaims(state, service) : service;
+  putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
   if (isEvent || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks';
 import { formatRelease } from '../../model/differences.js';
-import { toRule } from '../../model/service.js';
+import { listRouters } from '../../model/route.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { callApi } from '../api.js';
 import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/common.js';
@@ -157,7 +157,11 @@ function Details({ service }: Pick<Props, 'service'>) {
               ? (healthCheck.command?.join(' ') ?? (healthCheck.disable ? 'None' : 'TCP'))
               : `GET ${healthCheck.http}`),
           'Spread by': spreadBy,
-          Route: route && toRule(route),
+          Route:
+            route &&
+            listRouters(route)
+              .map(({ rule }) => rule)
+              .join(', '),
           Failures: `${count(failureCount)} in all`,
           Created: formatDateTime(createdAt),
         }}

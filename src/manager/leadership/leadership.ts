@@ -45,6 +45,7 @@ import { unreachable } from '../../model/invariant.js';
 import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
 import { flagsController } from './controllers/flags.js';
+import { proxyController } from './controllers/proxy.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { workflowController } from './controllers/workflows.js';
 import { isJob } from '../../model/kind.js';
@@ -82,6 +83,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   'node-retention': nodeRetentionController,
   'state-limit': stateLimitController,
   flags: flagsController,
+  proxy: proxyController,
   handoff: handoffController,
   placement: ({ placement }) => placement,
 };

@@ -21,13 +21,20 @@ export class Machines {
   readonly clocks = new WallClocks();
   /** The size of state that each manager's heap holds, as last reported. */
   readonly heapCapacities = new Map<ServerId, number>();
+  /** When a proxy last fetched its routes from any manager, or null if none has reported that. */
+  proxyPolledAt: MonotonicTime | null = null;
   readonly #reports = new Map<
     ServerId,
     { readonly status: MachineStatus; readonly at: MonotonicTime }
   >();
 
   record(server: ServerId, status: MachineStatus, nowMs: MonotonicTime): void {
-    const { wallMs, heapCapacityBytes } = status;
+    const { wallMs, heapCapacityBytes, proxySilentMs } = status;
+    if (proxySilentMs !== undefined)
+      this.proxyPolledAt = Math.max(
+        this.proxyPolledAt ?? Number.NEGATIVE_INFINITY,
+        nowMs - proxySilentMs,
+      );
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     this.#reports.set(server, { status, at: nowMs });

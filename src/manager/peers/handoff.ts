@@ -58,6 +58,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const disk = raw.disk as Partial<DiskSpace> | null;
   const optional = {
     ...(raw.isBackupFailing === true ? { isBackupFailing: true } : null),
+    ...(isCount(raw.proxySilentMs) ? { proxySilentMs: raw.proxySilentMs } : null),
     ...(isFlags(raw.flags) ? { flags: raw.flags } : null),
     ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),

@@ -63,6 +63,8 @@ export interface MachineStatus {
   readonly flags?: ClusterFlags;
   /** Set while its automatic backup fails. */
   readonly isBackupFailing?: boolean;
+  /** How long ago a proxy last fetched its routes there. Absent if none has since its start. */
+  readonly proxySilentMs?: number;
 }
 
 /** Events from other managers. Never called from within `send`. */

@@ -13,6 +13,7 @@ import {
   getDiskLevel,
   safeWriteRate,
 } from '../shared/disk-space.js';
+import { ProxyPolls } from '../shared/proxy-polls.js';
 
 const BROADCAST_MS = 1000;
 
@@ -36,6 +37,7 @@ export interface MachineMonitorOptions {
 /** Exchanges clock readings, flags and free disk space with the other managers, and compares them. */
 export class MachineMonitor {
   readonly machines = new Machines();
+  readonly proxyPolls = new ProxyPolls();
   readonly disk: () => DiskSpace | null;
   /** How far this machine's clock is ahead of those of most managers; null if they do not agree. */
   clockOffsetMs: number | null = null;
@@ -62,11 +64,13 @@ export class MachineMonitor {
     if (nowMs < this.#nextBroadcastAt) return;
     this.#nextBroadcastAt = nowMs + BROADCAST_MS;
     const { self, clock, broadcast, heapCapacityBytes } = this.#options;
+    const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
     const status: MachineStatus = {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
       flags: this.#options.flags,
       ...(this.isBackupFailing && { isBackupFailing: true }),
+      ...(proxySilentMs !== null && { proxySilentMs }),
       readyIndex: this.#options.readyIndex(),
       snapshotTooLarge: this.#options.snapshotTooLarge(),
       verification: this.#options.verification(),

@@ -173,6 +173,7 @@ export const CONTROLLER_NAMES = [
   'node-retention',
   'state-limit',
   'flags',
+  'proxy',
   'handoff',
   'placement',
 ] as const;

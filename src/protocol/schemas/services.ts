@@ -7,12 +7,11 @@ import {
   HEALTH_STATES,
   INSTANCE_STATES,
   MAX_SERVICES,
-  PATH_PREFIX_PATTERN,
   PORT_NAME_PATTERN,
   ROLLOUT_STATES,
-  ROUTE_HOST_PATTERN,
   SERVICE_ID_PATTERN,
 } from '../../model/service.js';
+import { MAX_ROUTE_HOSTS, PATH_PREFIX_PATTERN, ROUTE_HOST_PATTERN } from '../../model/route.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
@@ -170,6 +169,16 @@ export const ServiceDefinitionSchema = Optional(
             description: 'In lower case, such as shop.example',
           }),
         ),
+        hosts: Type.Optional(
+          Type.Unsafe<readonly string[]>(
+            Type.Array(Type.String({ pattern: ROUTE_HOST_PATTERN, maxLength: 253 }), {
+              minItems: 1,
+              maxItems: MAX_ROUTE_HOSTS,
+              description:
+                'Several hosts, instead of host. Each gets its own router, and so its own certificate',
+            }),
+          ),
+        ),
         pathPrefix: Type.Optional(
           Type.String({
             pattern: PATH_PREFIX_PATTERN,
@@ -262,6 +271,9 @@ const Warnings = Type.Optional(
         'dependencyElsewhere',
         'bindUnsupported',
         'secretOutdated',
+        'routeConflict',
+        'routeInvalid',
+        'proxySilent',
       ]),
       text: Type.String(),
     }),

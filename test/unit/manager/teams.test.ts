@@ -481,6 +481,10 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
       services: { 'billing-web': { ...definition, ...(route && { route }) } },
     });
   };
+  await t.rejects(apply(deployer, { hosts: ['pay.example', 'bank.example'] }), {
+    code: 'permissionDenied',
+    message: /not granted the host bank\.example/,
+  });
   const getRouters = async () => {
     const input = { params: {}, query: {}, body: null };
     const result = await transport.call(m1.apiAddress, 'getTraefikConfig', input, {

@@ -12,6 +12,7 @@ import { computeImageVolumeAlerts } from './image-volume-alerts.js';
 import { computeQueueAlerts } from './queue-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
+import { computeProxyAlerts } from './proxy-alerts.js';
 import { computeSpreadAlerts } from './spread-alerts.js';
 import { computeUnschedulableAlerts } from './unschedulable-alerts.js';
 import { computeWorkflowAlerts } from './workflow-alerts.js';
@@ -53,6 +54,7 @@ export function computeAlerts(
     ...computeScheduleAlerts(state, scope),
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
     ...computeServiceAlerts(services, at),
+    ...computeProxyAlerts(replica, scope),
     ...computeSpreadAlerts(state, services),
     ...computeImageVolumeAlerts(state, scope, replica.clusterMs()),
     ...(cluster.nodes.ready > 0

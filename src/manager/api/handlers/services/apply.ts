@@ -65,6 +65,7 @@ import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { FileSecrets } from './file-secrets.js';
 import { planRegistries } from './registries.js';
+import { withRouteWarnings } from './routes.js';
 import { diffPins } from './secret-notes.js';
 import { pinSecrets, isUpToDate } from '../../../../cluster/queries/secrets.js';
 
@@ -136,7 +137,12 @@ export async function applyManifest(
       withHostWarnings(
         replica.state,
         manifest,
-        all.map(({ change }) => change),
+        withRouteWarnings(
+          replica,
+          command.parts,
+          caller?.queues,
+          all.map(({ change }) => change),
+        ),
       ),
     ),
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),

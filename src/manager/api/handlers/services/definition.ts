@@ -11,11 +11,9 @@ import {
   findSingleWriterData,
   type HealthCheck,
   type InstanceTemplate,
-  isHostGranted,
   isReachable,
   type Port,
   type Service,
-  type ServiceRoute,
   type ServiceSettings,
 } from '../../../../model/service.js';
 import { QuorateError, fieldError } from '../../../../protocol/errors.js';
@@ -42,6 +40,7 @@ import {
   parseRunConfig,
   toConfigFields,
 } from './run-config.js';
+import { checkRoute } from './routes.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
 import { formatTooEarly } from '../errors.js';
 
@@ -142,29 +141,6 @@ export function findDerived(service: ParsedService): Record<string, boolean> {
     'update.maxUnavailable': maxUnavailable === Number(maxSurge === 0),
     shutdownDelay: shutdownDelay === getDefaultDelayMs(definition),
   };
-}
-
-/** All teams share the proxy, so a limited token can only have the hosts that it was granted. */
-export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
-  const { rule, host, pathPrefix } = route;
-  if ((rule === undefined) === ((host ?? pathPrefix) === undefined))
-    throw fieldError(
-      ['route'],
-      'give either a host and pathPrefix, or one of them, or else a rule',
-    );
-  if (caller?.queues === undefined) return;
-  const grants = state.access.tokens.get(caller.token)?.hosts ?? [];
-  if (host !== undefined && isHostGranted(grants, host)) return;
-  const problem =
-    host === undefined
-      ? 'its route must have a host, and cannot have a rule'
-      : `it was not granted the host ${host}`;
-  throw fieldError(
-    ['route'],
-    `${caller.name} is limited to queues, and ${problem}. Its hosts: ${grants.join(', ') || 'none'}. For others, ask for another token (quorate tokens create --host)`,
-    'body',
-    'permissionDenied',
-  );
 }
 
 function parseReplicas(definition: ServiceDefinition, existing?: Service) {

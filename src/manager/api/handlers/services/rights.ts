@@ -3,7 +3,7 @@ import { type Service, type ServiceVersion, toInstanceSpec } from '../../../../m
 import type { Replica } from '../../../replica/replica.js';
 import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
 import { serviceNotFound } from '../errors.js';
-import { checkRoute } from './definition.js';
+import { checkRoute } from './routes.js';
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';

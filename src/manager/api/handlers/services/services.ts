@@ -1,7 +1,7 @@
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
 import { inScope } from '../../../../model/scope.js';
-import { findDefaultPort, getVersion, type Service, toRule } from '../../../../model/service.js';
+import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { formatEndpoint } from '../../../shared/config.js';
 import { randomString } from '../../../../shared/random.js';
@@ -12,12 +12,13 @@ import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { applyManifest } from './apply.js';
 import { checkVersionRights, requireVisibleService } from './rights.js';
+import { listTraefikRouters } from './routes.js';
 import { listEndpoints, toSummary, toView } from './views.js';
 
 const REQUEST_ID_LENGTH = 16;
 
 export function serviceHandlers(options: HandlersOptions) {
-  const { replica, random, config } = options;
+  const { replica, random, config, clock } = options;
   const requireService = (id: string, caller: Caller | null): Service =>
     requireVisibleService(replica, id, caller);
   const listVisible = (caller: Caller | null): Service[] =>
@@ -118,16 +119,15 @@ export function serviceHandlers(options: HandlersOptions) {
     // Traefik rejects a document with an empty map, and then keeps its old routes.
     getTraefikConfig: async (_input, { caller = null }) => {
       await replica.read();
+      replica.monitor.proxyPolls.record(clock.nowMs(), caller?.role === 'metrics');
+      const routed = listTraefikRouters(replica.state, caller?.queues);
       const routers: Record<string, unknown> = {};
       const services: Record<string, unknown> = {};
       for (const service of listVisible(caller)) {
         const { id } = service;
         const endpoints = listEndpoints(replica, id);
-        // A new route takes effect with the first instance of its version.
-        const serving =
-          endpoints.find(({ version }) => version === service.version) ?? endpoints.at(-1);
-        const { route } = getVersion(service, serving?.version).settings;
-        const { port: named, host: _host, pathPrefix: _prefix, ...router } = route ?? {};
+        const { route, routers: own = [] } = routed.get(id) ?? {};
+        const named = route?.port;
         const servers = endpoints.flatMap(({ version, host, ports }) => {
           // An older version may have other ports.
           const first = findDefaultPort(getVersion(service, version).template.ports);
@@ -137,7 +137,7 @@ export function serviceHandlers(options: HandlersOptions) {
         });
         if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
         services[id] = { loadBalancer: { servers } };
-        if (route !== null) routers[id] = { ...router, rule: toRule(route), service: id };
+        for (const [name, router] of own) routers[name] = router;
       }
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };

@@ -32,6 +32,7 @@ import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
 import { describeDependencies } from './notes.js';
+import { listRouteWarnings } from './routes.js';
 import {
   describeSecretFailure,
   diffPins,
@@ -77,6 +78,7 @@ export function toSummary(
   const failure = rollout.failure && failureView(replica, rollout.failure);
   const secrets = listRotatedSecrets(service);
   const warnings = [
+    ...listRouteWarnings(replica.state, service, scope),
     ...listImageVolumeWarnings(service, template),
     ...describeDependencies(replica, service, all),
     ...listSecretWarnings(replica.state, service),

@@ -1,0 +1,155 @@
+/** Checks the routes of services, lists them for Traefik, and warns of those that have no effect. */
+import {
+  type Contender,
+  listContenders,
+  type Share,
+  shareRoutes,
+  toTraefikRouters,
+} from '../../../../cluster/queries/routes.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { ManifestPart } from '../../../../model/command.js';
+import { findInvalidText, isHostGranted, type ServiceRoute } from '../../../../model/route.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import type { Service } from '../../../../model/service.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import { formatTooEarly } from '../errors.js';
+import { findProxyProblem } from '../overview/proxy-alerts.js';
+
+type Change = ApplyResult['changes'][number];
+type Warning = NonNullable<Change['warnings']>[number];
+
+/** Throws unless the route is valid, and the caller may use its hosts. */
+export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Caller | null): void {
+  const { rule, host, hosts, pathPrefix } = route;
+  if (host !== undefined && hosts !== undefined)
+    throw fieldError(['route', 'host'], 'the route also has hosts: move this host into that list');
+  if ((rule === undefined) === ((host ?? hosts ?? pathPrefix) === undefined))
+    throw fieldError(
+      ['route'],
+      'give either a host and pathPrefix, or one of them, or else a rule',
+    );
+  if (hosts !== undefined && !hasRule(state, 'routeHosts')) {
+    const reason = formatTooEarly({ option: 'it', version: RULES.routeHosts.since }, state.version);
+    throw fieldError(['route', 'hosts'], reason, 'body', 'upgradeUnfinished');
+  }
+  const repeated = hosts?.findIndex((each, index) => hosts.indexOf(each) < index) ?? -1;
+  if (repeated >= 0)
+    throw fieldError(['route', 'hosts', repeated], 'this host is in the list twice: remove one');
+  const invalid = findInvalidText(route);
+  if (invalid !== null)
+    throw fieldError(
+      ['route', ...invalid.path],
+      `it contains the character ${invalid.character}, which is not allowed here and may be invisible in your editor: remove that character`,
+    );
+  if (caller?.queues !== undefined) checkGrants(state, hosts ?? (host ? [host] : []), caller);
+}
+
+/** All teams share the proxy, so a limited token can only have the hosts that it was granted. */
+function checkGrants({ access }: ClusterState, hosts: readonly string[], caller: Caller): void {
+  const grants = access.tokens.get(caller.token)?.hosts ?? [];
+  const foreign = hosts.find((each) => !isHostGranted(grants, each));
+  if (hosts.length > 0 && foreign === undefined) return;
+  const problem =
+    foreign === undefined
+      ? 'its route must have a host, and cannot have a rule'
+      : `it was not granted the host ${foreign}`;
+  throw fieldError(
+    ['route'],
+    `${caller.name} is limited to queues, and ${problem}. Its hosts: ${grants.join(', ') || 'none'}. For others, ask for another token (quorate tokens create --host)`,
+    'body',
+    'permissionDenied',
+  );
+}
+
+/**
+ * The route in effect and the routers of each service, by id. Only the services in the scope compete,
+ * so that teams with separate proxies can go on using the same route.
+ */
+export function listTraefikRouters(state: ClusterState, scope: Scope) {
+  const contenders = listContenders(state).filter(({ queue }) => inScope(scope, queue));
+  const shares = shareRoutes(contenders);
+  return new Map(
+    contenders.map((each) => {
+      const own = shares.get(each.id);
+      return [each.id, { route: each.route, routers: own ? toTraefikRouters(each, own) : [] }];
+    }),
+  );
+}
+
+/** PERF: a list of services asks for each of them, at the same revision. */
+const cachedShares = new WeakMap<
+  ClusterState,
+  { revision: number; shares: ReturnType<typeof shareRoutes> }
+>();
+
+export function listRouteWarnings(state: ClusterState, service: Service, scope: Scope): Warning[] {
+  if (service.route === null || service.isRemoving) return [];
+  const invalid = findInvalidText(service.route);
+  if (invalid !== null) {
+    const text = `its route is not given to the proxy, because route.${invalid.path.join('.')} contains the character ${invalid.character}: remove that character, and apply the file again`;
+    return [{ code: 'routeInvalid', text }];
+  }
+  let cached = cachedShares.get(state);
+  if (cached?.revision !== state.revision) {
+    cached = { revision: state.revision, shares: shareRoutes(listContenders(state)) };
+    cachedShares.set(state, cached);
+  }
+  return describeConflicts(cached.shares.get(service.id), scope);
+}
+
+/** Adds the warnings about the routes of a file, as they will be once its rollouts have ended. */
+export function withRouteWarnings(
+  replica: Replica,
+  parts: readonly ManifestPart[],
+  scope: Scope,
+  changes: readonly Change[],
+): Change[] {
+  const { byId } = replica.state.services;
+  const wanted = new Map<string, Pick<Service, 'id' | 'queue' | 'route'>>(
+    [...byId].filter(([, { isRemoving }]) => !isRemoving),
+  );
+  for (const part of parts)
+    if (part.type === 'upsertService') wanted.set(part.settings.id, part.settings);
+    else if (part.type === 'removeService') wanted.delete(part.id);
+  const shares = shareRoutes(
+    [...wanted.values()].flatMap(({ id, queue, route }) =>
+      route === null ? [] : { id, queue, route, stored: byId.get(id) },
+    ),
+  );
+  const problem = findProxyProblem(replica);
+  return changes.map((change) => {
+    const own = change.fit && shares.get(change.id);
+    if (own === undefined) return change;
+    const warnings = [...(change.warnings ?? []), ...describeConflicts(own, scope)];
+    if (problem !== null) warnings.push({ code: 'proxySilent', text: problem });
+    return warnings.length === 0 ? change : { ...change, warnings };
+  });
+}
+
+/** One warning for each service that has won a part of the route. */
+function describeConflicts(shares: ReadonlyMap<string, Share> | undefined, scope: Scope) {
+  const lost = new Map<Contender | null, string[]>();
+  for (const [match, { rival, entryPoints, isCertain }] of shares ?? []) {
+    // A service that is being removed is about to hand its route over.
+    if (rival === null || rival.stored?.isRemoving) continue;
+    const where = isCertain
+      ? entryPoints.size > 0 && ` (except on ${[...entryPoints].join(', ')})`
+      : ' (unless your proxy keeps the two routes apart by entry point or TLS)';
+    const visible = inScope(scope, rival.queue) ? rival : null;
+    lost.set(visible, [...(lost.get(visible) ?? []), `${match}${where || ''}`]);
+  }
+  return Array.from(lost, ([rival, matches]): Warning => {
+    const [who, advice] = rival
+      ? [
+          `service ${rival.id}`,
+          `change one of the two routes, or remove ${rival.id} (if you have renamed it, apply with --prune)`,
+        ]
+      : ['a service of another team', 'choose another host or path, or ask an admin'];
+    const text = `this service gets no requests for ${matches.join(' or ')}, because ${who} has had that route for longer: ${advice}`;
+    return { code: 'routeConflict', text };
+  });
+}

@@ -1,0 +1,121 @@
+/** The route of a service: which requests a proxy sends to it (docs/guides/load-balancing.md). */
+import type { ClusterTime } from './time.js';
+
+/* A host and a path prefix become part of a rule, so they can hold nothing of its syntax. */
+const HOST_NAME = '[a-z0-9-]{1,63}(\\.[a-z0-9-]{1,63})*';
+export const ROUTE_HOST_PATTERN = `^${HOST_NAME}$`;
+export const PATH_PREFIX_PATTERN = '^/[A-Za-z0-9._~/-]*$';
+/** A host, or `*.` and a domain for all hosts below that domain. */
+export const HOST_GRANT_PATTERN = `^(\\*\\.)?${HOST_NAME}$`;
+export const MAX_ROUTE_HOSTS = 32;
+
+export const isHostGranted = (grants: readonly string[], host: string): boolean =>
+  grants.some((grant) => (grant.startsWith('*.') ? host.endsWith(grant.slice(1)) : host === grant));
+
+/** A route has either a `rule`, or else a `host` or `hosts`, a `pathPrefix` or both. */
+export interface ServiceRoute {
+  readonly rule?: string;
+  readonly host?: string;
+  /** Each of these hosts gets a router of its own. Needs cluster version 4. */
+  readonly hosts?: readonly string[];
+  readonly pathPrefix?: string;
+  readonly port?: string;
+  readonly entryPoints?: readonly string[];
+  readonly middlewares?: readonly string[];
+  readonly tls?: { readonly certResolver?: string };
+}
+
+/** Since when a service has asked for one part of its route without a break. */
+export interface RouteClaim {
+  /** A match, or `entryPoint NAME`. */
+  readonly part: string;
+  readonly at: ClusterTime;
+  /** Orders the claims of one millisecond. It is 0 for a claim from before cluster version 4. */
+  readonly revision: number;
+}
+
+/** One router of Traefik. */
+export interface Router {
+  /** What is added to the id of the service to name this router. */
+  readonly suffix: string;
+  /** In the syntax of Traefik. */
+  readonly rule: string;
+  /**
+   * The alternatives of the rule, in a normal form. Two services compete if they have a match in
+   * common, even if one has written `host` and the other has written a `rule`.
+   */
+  readonly matches: readonly string[];
+}
+
+const formatRule = (host?: string, pathPrefix?: string): string =>
+  [host && `Host(\`${host}\`)`, pathPrefix && `PathPrefix(\`${pathPrefix}\`)`]
+    .filter(Boolean)
+    .join(' && ');
+
+/** PERF: stored routes never change, and each poll of a proxy looks at all of them. */
+const routersByRoute = new WeakMap<ServiceRoute, readonly Router[]>();
+
+export function listRouters(route: ServiceRoute): readonly Router[] {
+  let routers = routersByRoute.get(route);
+  if (routers !== undefined) return routers;
+  const { rule, host, hosts, pathPrefix } = route;
+  if (rule !== undefined) routers = [{ suffix: '', rule, matches: parseMatches(rule) }];
+  else
+    routers = (hosts ?? [host]).map((each) => {
+      const own = formatRule(each, pathPrefix);
+      // No id of a service has a colon, so this name cannot be that of another service's router.
+      return { suffix: hosts ? `:${each}` : '', rule: own, matches: [own] };
+    });
+  routersByRoute.set(route, routers);
+  return routers;
+}
+
+export const listMatches = (route: ServiceRoute | null): string[] =>
+  route === null ? [] : listRouters(route).flatMap(({ matches }) => matches);
+
+const SIMPLE_MATCHER = /^(?:Host\([`"]([\w.-]+)[`"]\)|PathPrefix\([`"](\/[\w.~/-]*)[`"]\))$/;
+
+/**
+ * Splits a rule that consists only of hosts and path prefixes into its alternatives. Any other rule
+ * is a single match, which is compared as a text without its spaces.
+ */
+function parseMatches(rule: string): string[] {
+  const compact = rule.replace(/(`[^`]*`|"[^"]*")|[ \t\r\n]+/g, '$1');
+  const matches = new Set<string>();
+  for (const alternative of compact.split('||')) {
+    const parts = alternative
+      .replace(/^\((.*)\)$/, '$1')
+      .split('&&')
+      .map((each) => SIMPLE_MATCHER.exec(each));
+    const hosts = parts.flatMap((each) => each?.[1] ?? []);
+    const paths = parts.flatMap((each) => each?.[2] ?? []);
+    if (parts.includes(null) || hosts.length > 1 || paths.length > 1) return [compact];
+    matches.add(formatRule(hosts[0]?.toLowerCase(), paths[0]));
+  }
+  return [...matches];
+}
+
+/** A rule may span lines, and some scripts need the two joiners in their paths. */
+const UNPRINTABLE = /(?![\t\n\r]|\u200c|\u200d)[\p{C}\p{Zl}\p{Zp}]/u;
+const NOT_IN_NAME = /[^\x20-\x7e\p{L}\p{M}\p{N}]/u;
+
+/**
+ * Returns the first text of a route that must not reach a proxy, or null. All services share one
+ * list of routes, and a proxy that cannot parse the list ignores all of it. The other texts of the
+ * list (ids, hosts, path prefixes and addresses) are limited by the patterns of their schemas.
+ */
+export function findInvalidText(route: ServiceRoute) {
+  const { rule = '', entryPoints = [], middlewares = [], tls } = route;
+  const texts: [path: (string | number)[], text: string, invalid: RegExp][] = [
+    [['rule'], rule, UNPRINTABLE],
+    [['tls', 'certResolver'], tls?.certResolver ?? '', NOT_IN_NAME],
+  ];
+  for (const [field, names] of Object.entries({ entryPoints, middlewares }))
+    for (const [index, name] of names.entries()) texts.push([[field, index], name, NOT_IN_NAME]);
+  for (const [path, text, invalid] of texts) {
+    const code = invalid.exec(text)?.[0].codePointAt(0);
+    if (code !== undefined)
+      return { path, character: `U+${code.toString(16).toUpperCase().padStart(4, '0')}` };
+  }
+  return null;
+}

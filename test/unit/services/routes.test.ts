@@ -1,0 +1,246 @@
+import type { ServiceRoute } from '../../../src/model/route.js';
+import { getVersion, type Service } from '../../../src/model/service.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
+import { NEWEST_VERSION } from '../cluster/helpers.js';
+import { VirtualCluster, type VirtualManager } from '../manager/helpers.js';
+import { callerOf, ServiceCluster } from './helpers.js';
+
+const VERSION_3 = { number: 3, release: '0.6.0', next: null };
+const SHOP = { host: 'shop.example' };
+const RULE = 'Host(`shop.example`)';
+
+const web = (route: ServiceRoute, more: ServiceDefinition = {}) =>
+  ({ command: ['serve'], ports: ['http'], route, ...more }) as ServiceDefinition;
+
+const getRouters = async (c: ServiceCluster, context = {}) =>
+  (await c.call('getTraefikConfig', {}, context)).http?.routers ?? {};
+const listRouted = async (c: ServiceCluster) => Object.keys(await getRouters(c));
+const listWarnings = (item?: { warnings?: { code: string }[] }) =>
+  (item?.warnings ?? []).map(({ code }) => code);
+
+async function restartManager({ sim }: ServiceCluster): Promise<void> {
+  const { leader } = sim;
+  sim.crash(leader);
+  await sim.wait(sim.boot(leader));
+  await sim.until(() => sim.leading !== null, 'there is a leader');
+}
+
+for (const version of [VERSION_3, NEWEST_VERSION])
+  t.test(`the service that had a route first keeps it, in version ${version.number}`, async (t) => {
+    const c = await ServiceCluster.open(['a']);
+    await c.setVersion(version);
+    // The copy is the older service, and its id sorts first.
+    await c.deploy('copy', web({ host: 'staging.example' }));
+    await c.deploy('live', web(SHOP));
+    const { changes } = await c.apply('copy', web(SHOP));
+    t.match(changes[0]?.warnings, [
+      { code: 'routeConflict', text: /shop\.example.*because service live has had/ },
+    ]);
+    for (let release = 0; release < 12; release++)
+      await c.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
+    await c.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
+    await c.until('live', ({ rollout }) => rollout.state === 'rolledBack');
+    await c.scale('live', 0);
+    t.same(await listRouted(c), ['live']);
+    t.same(listWarnings(await c.get('copy')), ['routeConflict']);
+    t.same(listWarnings(await c.get('live')), []);
+    const { routeClaims } = c.state.services.byId.get('live') as Service;
+    t.equal(routeClaims === undefined, version === VERSION_3);
+
+    await c.setVersion(NEWEST_VERSION);
+    await c.scale('copy', 2);
+    await c.scale('live', 1);
+    await restartManager(c);
+    t.same(await listRouted(c), ['live']);
+  });
+
+t.test('a route that was given up does not come back with a rollback', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('old', web(SHOP));
+  await c.deploy('successor', web(SHOP));
+  await c.deploy('old', web({ host: 'archive.example' }));
+  t.same(await listRouted(c), ['old', 'successor']);
+  await c.rollback('old');
+  t.same(await listRouted(c), ['successor']);
+});
+
+t.test('a renamed service gets the route when the old one is pruned', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const apply = async (name: string, query = {}) => {
+    const body = { name: 'shop', services: { [name]: web(SHOP) } };
+    return listWarnings((await c.call('apply', { body, query })).changes[0]);
+  };
+  t.same(await apply('old'), []);
+  await c.settle('shop.old');
+  t.same(await apply('web', { dryRun: 'true' }), ['routeConflict']);
+  t.same(await apply('web'), ['routeConflict']);
+  await c.settle('shop.web');
+  t.same(await listRouted(c), ['shop.old']);
+  c.holdsStops = true;
+  t.same(await apply('web', { prune: 'true' }), []);
+  t.same(listWarnings(await c.get('shop.web')), []);
+  await c.until('shop.old', ({ instances }) => instances[0]?.state === 'stopping');
+  t.same(await listRouted(c), ['shop.web']);
+});
+
+t.test('a team is not told the name of the other service', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('secret-project', web(SHOP));
+  await c.deploy('team', web(SHOP));
+  const view = await c.call('getService', { params: { id: 'team' } }, callerOf('read', ['team']));
+  t.match(view.warnings, [{ code: 'routeConflict', text: /a service of another team/ }]);
+  t.notMatch(JSON.stringify(view), /secret-project/);
+  const ownProxy = callerOf('metrics', ['team']);
+  t.same(Object.keys(await getRouters(c, ownProxy)), ['team'], 'its own proxy has no conflict');
+});
+
+const on = (...entryPoints: string[]): ServiceRoute => ({ ...SHOP, entryPoints });
+const LOWER = { rule: RULE, priority: RULE.length - 1 };
+/** The older route, the newer route, the routers of the newer route, and whether it is warned. */
+const PAIRS: [ServiceRoute, ServiceRoute, Record<string, object>, boolean][] = [
+  [SHOP, { ...SHOP, pathPrefix: '/a' }, { b: { rule: `${RULE} && PathPrefix(\`/a\`)` } }, false],
+  [{ pathPrefix: '/a' }, { pathPrefix: '/a' }, {}, true],
+  [on('web'), on('admin'), { b: { rule: RULE, entryPoints: ['admin'] } }, false],
+  [on('web'), on('web', 'admin'), { b: { rule: RULE, entryPoints: ['admin'] } }, true],
+  [SHOP, on('admin'), { b: { ...LOWER, entryPoints: ['admin'] } }, false],
+  [SHOP, on('websecure'), { b: { ...LOWER, entryPoints: ['websecure'] } }, true],
+  [on('websecure'), SHOP, { b: LOWER }, true],
+  [SHOP, { ...SHOP, tls: {} }, { b: { ...LOWER, tls: {} } }, true],
+  [SHOP, { hosts: ['shop.example', 'b'] }, { 'b:b': { rule: 'Host(`b`)' } }, true],
+  [SHOP, { rule: 'Host("Shop.example") ||\nHost(`b`)' }, { 'b:2': { rule: 'Host(`b`)' } }, true],
+  [{ rule: '(PathPrefix(`/a`) && Host(`b`))' }, { host: 'b', pathPrefix: '/a' }, {}, true],
+  [{ rule: 'Path(`/a`) && !Method(`GET`)' }, { rule: 'Path(`/a`)&&!Method(`GET`)' }, {}, true],
+  [SHOP, { rule: `!${RULE}` }, { b: { rule: `!${RULE}` } }, false],
+];
+
+t.test('services share a host by path or entry point, and lose only what is taken', async (t) => {
+  for (const [older, newer, expected, isWarned] of PAIRS) {
+    const c = await ServiceCluster.open([]);
+    await c.apply('z', web(older));
+    const { z: before } = await getRouters(c);
+    const { changes } = await c.apply('b', web(newer));
+    const own = Object.entries(expected).map(([name, each]) => [name, { ...each, service: 'b' }]);
+    const story = JSON.stringify([older, newer]);
+    t.same(await getRouters(c), { ...Object.fromEntries(own), z: before }, story);
+    for (const item of [changes[0], await c.get('b')])
+      t.same(listWarnings(item), isWarned ? ['routeConflict'] : [], story);
+  }
+});
+
+t.test('an older service does not take a host by moving to its entry point', async (t) => {
+  const c = await ServiceCluster.open([]);
+  await c.apply('admin', web(on('internal')));
+  await c.apply('live', web(SHOP));
+  await c.apply('admin', web(SHOP));
+  t.same(await listRouted(c), ['live']);
+});
+
+t.test('each of several hosts gets a router, once the upgrade is finished', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const route = { hosts: ['a', 'b'], pathPrefix: '/x', middlewares: ['login@file'] };
+  await c.setVersion(VERSION_3);
+  await t.rejects(c.apply('api', web(route)), { code: 'upgradeUnfinished' });
+  await c.setVersion(NEWEST_VERSION);
+  await c.apply('api', web(route));
+  const common = { middlewares: ['login@file'], service: 'api' };
+  t.same(await getRouters(c), {
+    'api:a': { ...common, rule: 'Host(`a`) && PathPrefix(`/x`)' },
+    'api:b': { ...common, rule: 'Host(`b`) && PathPrefix(`/x`)' },
+  });
+  for (const wrong of [{ host: 'c' }, { rule: RULE }, { hosts: ['a', 'a'] }])
+    await t.rejects(c.apply('api', web({ ...route, ...wrong })), { code: 'invalidRequest' });
+});
+
+/** A soft hyphen, as it comes with a name that was copied from a web page. */
+const INVISIBLE = '\u00ad';
+
+t.test('an unprintable character is refused in every text of a route', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const text = `log${INVISIBLE}in`;
+  for (const [route, path] of [
+    [{ rule: `Path(\`/${text}\`)` }, ['rule']],
+    [{ ...SHOP, middlewares: ['first', text] }, ['middlewares', 1]],
+    [on(text), ['entryPoints', 0]],
+    [{ ...SHOP, tls: { certResolver: text } }, ['tls', 'certResolver']],
+  ] as const)
+    await t.rejects(c.apply('api', web(route)), {
+      code: 'invalidRequest',
+      path: ['services', 'api', 'route', ...path],
+      message: /U\+00AD/,
+    });
+  await c.apply('api', web({ rule: 'Path(`/café`) ||\n\tPath(`/b`)\n', middlewares: ['é@file'] }));
+  t.same(await listRouted(c), ['api']);
+});
+
+t.test('an invalid route that an earlier release has stored is left out', async (t) => {
+  const c = await ServiceCluster.open([]);
+  await c.apply('old', web(SHOP));
+  await c.apply('other', web({ host: 'other.example' }));
+  const { settings, template } = getVersion(c.state.services.byId.get('old') as Service);
+  const route = { ...SHOP, middlewares: [`login${INVISIBLE}`] };
+  const command = { settings: { ...settings, route }, template, tokenId: '' };
+  await c.sim.wait(c.sim.leader.replica.propose([{ type: 'upsertService', ...command }], 1));
+  t.same(await listRouted(c), ['other']);
+  t.match((await c.get('old')).warnings, [{ code: 'routeInvalid', text: /middlewares\.0/ }]);
+});
+
+async function openWithRoute(managers: number) {
+  const sim = await VirtualCluster.open({ managers });
+  const apply = () => {
+    const body = { services: { api: web(SHOP, { replicas: 0 }) } };
+    return sim.wait(sim.call(sim.leader, 'apply', { body }));
+  };
+  await apply();
+  const poll = (manager: VirtualManager, role: 'metrics' | 'admin' = 'metrics') =>
+    sim.wait(sim.call(manager, 'getTraefikConfig', {}, callerOf(role)));
+  const hasAlert = async (context = {}) => {
+    const { alerts } = await sim.wait(sim.call(sim.leader, 'getAlerts', {}, context));
+    return alerts.some(({ code }) => code === 'proxySilent');
+  };
+  return { sim, apply, poll, hasAlert };
+}
+
+t.test('a cluster that has never had a proxy gets no alert', async (t) => {
+  const { sim, poll, hasAlert } = await openWithRoute(1);
+  await poll(sim.leader, 'admin');
+  await sim.elapse(70_000);
+  t.equal(await hasAlert(), false, 'a person has looked at the list');
+  for (let count = 0; count < 3; count++) await poll(sim.leader, 'admin');
+  await sim.elapse(70_000);
+  t.equal(await hasAlert(), true, 'a proxy has polled with another role');
+  await sim.wait(sim.call(sim.leader, 'removeService', { params: { id: 'api' } }));
+  await sim.elapse(1000);
+  t.equal(await hasAlert(), false, 'no service has a route');
+});
+
+t.test('a silent proxy raises an alert, and an outage of the managers does not', async (t) => {
+  const { sim, apply, poll, hasAlert } = await openWithRoute(3);
+  for (let round = 0; round < 4; round++) {
+    await poll(sim.followers[0] as VirtualManager);
+    await sim.elapse(20_000);
+    t.equal(await hasAlert(), false, 'the leader knows of the polls at a follower');
+  }
+  for (const manager of sim.managers) sim.crash(manager);
+  await sim.elapse(120_000);
+  for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+  await sim.until(() => sim.leading !== null, 'there is a leader');
+  await sim.elapse(50_000);
+  t.equal(await hasAlert(), false);
+  await sim.elapse(15_000);
+  t.equal(await hasAlert(), true, 'the cluster remembers that it has had a proxy');
+  t.equal(await hasAlert(callerOf('read', ['api'])), true);
+  t.equal(await hasAlert(callerOf('read', ['other'])), false);
+  t.same(listWarnings((await apply()).changes[0]), ['proxySilent']);
+  await poll(sim.followers[1] as VirtualManager);
+  await sim.elapse(2000);
+  t.equal(await hasAlert(), false);
+});
+
+t.test('a poll writes nothing before cluster version 4', async (t) => {
+  const c = await ServiceCluster.open([]);
+  await c.setVersion(VERSION_3);
+  await getRouters(c, callerOf('metrics'));
+  await c.elapse(3000);
+  t.equal(c.state.settings.hasProxy, undefined);
+});

@@ -250,7 +250,8 @@ export class EmbeddedAgent {
 /** The options that a later call in the same process cannot change. */
 function listFixedOptions({ manager = {}, worker = {} }: AgentOptions): unknown[] {
   const { labels, secrets, volumes, maxLogSize, capacity } = worker;
-  return [manager, labels, secrets, volumes, maxLogSize, capacity?.cpuMillis, capacity?.memoryMiB];
+  const logs = [maxLogSize, worker.printTaskOutput];
+  return [manager, labels, secrets, volumes, ...logs, capacity?.cpuMillis, capacity?.memoryMiB];
 }
 
 /** Rejects with the reason of `signal` if it aborts before `promise` settles. */

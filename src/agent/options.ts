@@ -69,6 +69,7 @@ const WORKER_OPTIONS = [
   'python',
   'maxBlock',
   'maxLogSize',
+  'printTaskOutput',
   'imageRetention',
 ] as const;
 const MANAGER_FLAGS = [

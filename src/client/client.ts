@@ -263,10 +263,18 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /**
    * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true }))
    * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
-   * task is finished. A reader that is too slow learns how many bytes it has missed.
+   * task is finished. A reader that is too slow learns how many bytes it has missed. `since` leaves
+   * out older lines, and `timestamps` gives each chunk the `time` at which it arrived.
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
-    checkOptions('logs', options, { follow: true, after: true, last: true, signal: true });
+    checkOptions('logs', options, {
+      follow: true,
+      after: true,
+      last: true,
+      since: true,
+      timestamps: true,
+      signal: true,
+    });
     const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
       this.caller.request(
         'getLog',

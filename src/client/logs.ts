@@ -1,7 +1,8 @@
 import { type Clock, sleep } from '../shared/clock.js';
 import type { LogPage, LogOffset } from '../protocol/schemas/logs.js';
+import { QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
-import { splitByStream } from './output.js';
+import { splitByStream, splitByTime } from './output.js';
 
 export type { LogOffset };
 
@@ -16,6 +17,14 @@ export interface LogOptions {
   readonly after?: LogOffset;
   /** Without `after`: begin this many bytes before the end of the current output. */
   readonly last?: number;
+  /**
+   * Begin with the first line that arrived at this time or later: a Date, or milliseconds since
+   * 1970. Without `after` and `last`, all attempts are searched. Output without recorded times is
+   * left out only if its attempt ended earlier. Managers of 0.6.0 reject it (`invalidRequest`).
+   */
+  readonly since?: Date | number;
+  /** Give each chunk its `time`. Lines with different times then come in different chunks. */
+  readonly timestamps?: boolean;
   /** When it aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;
 }
@@ -26,6 +35,11 @@ export interface LogChunk {
   readonly stream: 'stdout' | 'stderr';
   /** Empty if the chunk only has a notice in `missing`. */
   readonly bytes: Buffer;
+  /**
+   * Only with `timestamps`: when the lines that begin in this chunk arrived at the worker, in
+   * milliseconds since 1970 by the clock of its node. Null for output of a worker of 0.6.0.
+   */
+  readonly time?: number | null;
   /** The number of the attempt, from 1. */
   readonly attempt: number;
   /** The fencing token of the attempt. Unlike its number, it never repeats. */
@@ -45,14 +59,24 @@ export interface LogChunk {
 const WAIT_MS = 10_000;
 const RETRY_MS = 1000;
 
+function toMilliseconds(since: Date | number): number {
+  const ms = since instanceof Date ? since.getTime() : since;
+  if (Number.isFinite(ms)) return Math.max(0, Math.ceil(ms));
+  throw new QuorateError(
+    'invalidRequest',
+    `since: expected a Date or milliseconds since 1970, got ${String(since)}`,
+  );
+}
+
 /** `fetchPage` gets a page from any manager. */
 export async function* readLog(
   fetchPage: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
-  { follow = false, after, last, signal }: LogOptions,
+  { follow = false, after, last, since, timestamps = false, signal }: LogOptions,
   clock: Clock,
 ): AsyncGenerator<LogChunk, void, undefined> {
   let position = after ?? null;
   let reported: string | null = null;
+  let filter = since === undefined ? null : { since: toMilliseconds(since) };
   for (;;) {
     signal?.throwIfAborted();
     // Only the first page needs the leader, to find the latest attempt.
@@ -62,6 +86,7 @@ export async function* readLog(
           ? {}
           : { from: -last }
         : { ...position, consistency: 'stale' as const }),
+      ...filter,
       ...(follow ? { wait: WAIT_MS } : {}),
     };
     const page = await fetchPage(query, signal);
@@ -84,11 +109,13 @@ export async function* readLog(
         : position === null && last !== undefined
           ? 0
           : from;
-    for (const { stream, bytes } of splitByStream(page)) {
-      from += bytes.length;
+    skipped = Math.min(skipped, from - (page.sinceOffset ?? 0));
+    // Everything after the first line that is new enough is wanted.
+    if (page.outputTimes !== undefined) filter = null;
+    for (const piece of timestamps ? splitByTime(page) : splitByStream(page)) {
+      from += piece.bytes.length;
       yield {
-        stream,
-        bytes,
+        ...piece,
         ...source,
         skipped,
         missing: null,

@@ -1,14 +1,30 @@
 import { isUtf8 } from 'node:buffer';
 import type { AttemptResult } from '../model/model.js';
+import {
+  decodeTimes,
+  encodeTimes,
+  type OutputPiece,
+  sliceMarks,
+  splitOutput,
+  type TimeMark,
+} from '../model/output-times.js';
 
 /** stdout and stderr as stored in results and logs: see NO_RESULT in model/model.ts. */
-export type EncodedOutput = Pick<AttemptResult, 'output' | 'outputSegments' | 'outputBase64'>;
+export type EncodedOutput = Pick<
+  AttemptResult,
+  'output' | 'outputSegments' | 'outputBase64' | 'outputTimes'
+>;
 
 /** `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
-export const encodeOutput = (bytes: Buffer, segments: readonly number[]): EncodedOutput => ({
+export const encodeOutput = (
+  bytes: Buffer,
+  segments: readonly number[],
+  marks: readonly TimeMark[] = [],
+): EncodedOutput => ({
   output: bytes.toString(),
   outputSegments: segments.length > 1 ? segments : [],
   outputBase64: isUtf8(bytes) ? null : bytes.toString('base64'),
+  ...encodeTimes(marks),
 });
 
 export const decodeOutput = ({ output, outputBase64 }: EncodedOutput): Buffer =>
@@ -19,7 +35,11 @@ export function skipOutput(encoded: EncodedOutput, skipped: number): EncodedOutp
   if (skipped === 0) return encoded;
   const bytes = decodeOutput(encoded);
   const segments = encoded.outputSegments.length === 0 ? [bytes.length] : encoded.outputSegments;
-  return encodeOutput(bytes.subarray(skipped), sliceSegments(segments, skipped, bytes.length));
+  return encodeOutput(
+    bytes.subarray(skipped),
+    sliceSegments(segments, skipped, bytes.length),
+    sliceMarks(decodeTimes(encoded.outputTimes), skipped, bytes.length),
+  );
 }
 
 /** The segments of the bytes between two positions. */
@@ -36,17 +56,14 @@ export function sliceSegments(segments: readonly number[], from: number, to: num
 }
 
 /** Splits the bytes by stream, in the order in which they were written. */
-export function splitByStream(
+export const splitByStream = (
   encoded: EncodedOutput,
-): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] {
-  const bytes = decodeOutput(encoded);
-  let from = 0;
-  const segments = encoded.outputSegments.length === 0 ? [bytes.length] : encoded.outputSegments;
-  return segments.flatMap((length, index) => {
-    const piece = bytes.subarray(from, from + length);
-    from += length;
-    return length === 0
-      ? []
-      : [{ stream: index % 2 === 0 ? ('stdout' as const) : ('stderr' as const), bytes: piece }];
-  });
-}
+): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] =>
+  splitOutput(decodeOutput(encoded), encoded.outputSegments, []).map(({ stream, bytes }) => ({
+    stream,
+    bytes,
+  }));
+
+/** Splits the bytes by stream, and also wherever the time changes. */
+export const splitByTime = (encoded: EncodedOutput): OutputPiece<Buffer>[] =>
+  splitOutput(decodeOutput(encoded), encoded.outputSegments, decodeTimes(encoded.outputTimes));

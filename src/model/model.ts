@@ -362,6 +362,11 @@ export const NO_RESULT = {
 export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
   /** The `value` as its worker serialized it. Missing if that is null. */
   readonly payload?: Form;
+  /**
+   * When the lines of `output` arrived, as pairs of numbers: the bytes and the milliseconds since
+   * the pair before. Missing if there is no output, or if no times were recorded.
+   */
+  readonly outputTimes?: readonly number[];
 };
 
 /** The fields of an attempt that are points in time. */
@@ -394,7 +399,7 @@ export interface AttemptLog extends Pick<Attempt, 'attempt' | 'epoch' | 'nodeId'
 }
 export type OutputTail = Pick<
   AttemptResult,
-  'output' | 'outputOffset' | 'outputSegments' | 'outputBase64'
+  'output' | 'outputOffset' | 'outputSegments' | 'outputBase64' | 'outputTimes'
 >;
 
 export interface Progress {

@@ -66,6 +66,8 @@ export const RULES = {
   largeQueueLeavesSpace: { since: 2 },
   /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */
   lastAttemptHold: { since: 2 },
+  /** A result stores when the lines of its output arrived (output-times.ts). */
+  outputTimes: { since: 4 },
   /** The retry of a step in its slot waits for rate limits and holds (history/retry-limits.ts). */
   pacedRetries: { since: 3 },
   /** A service's port can have `bind`. */

@@ -125,6 +125,11 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
   page.register(attempts.runSeconds);
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter(
+    'worker_dropped_output_lines_total',
+    "Lines of tasks that --print-task-output dropped, because the worker's stdout did not take them",
+    () => logs.printer?.droppedLines ?? 0,
+  );
+  counter(
     'worker_registrations_total',
     'Times this worker registered, which it does anew with each leader',
     () => session.stats.registrations,

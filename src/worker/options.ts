@@ -128,6 +128,12 @@ export interface WorkerOptions {
    */
   readonly maxLogSize?: number;
   /**
+   * Also prints each line of the tasks' output to this process's stdout, as JSON for a log
+   * collector: `{ time, node, taskId, attempt, queue, stream, message }`. Secrets are masked. If
+   * nothing reads stdout, lines are dropped there, and tasks do not wait. Default: false.
+   */
+  readonly printTaskOutput?: boolean;
+  /**
    * How long an image that this worker has pulled stays after its last use, if no kept version,
    * unfinished task or schedule needs it. At most a minute on a nearly full disk. Default: `1h`.
    */
@@ -234,6 +240,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     logger: true,
     dataDir: true,
     maxLogSize: true,
+    printTaskOutput: true,
     imageRetention: true,
     measureUsage: true,
     identity: true,

@@ -24,6 +24,7 @@ import { installFaultHandlers } from './executors/handler/faults.js';
 import { getDefaultNodeId, type WorkerIdentity, createIdentity } from './identity.js';
 import { ResultCache } from './task/result-cache.js';
 import { TaskLogs } from './task/logs.js';
+import { OutputPrinter } from './task/output-printer.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
 import type { MetricsServer } from './metrics.js';
@@ -236,7 +237,13 @@ export class Worker {
     this.handlers.catch(() => {});
     this.#closeExecutors = () => Promise.all([close(), sets?.close()]);
     this.#events = new WorkerEmitter(this.#logger);
-    this.#logs = new TaskLogs(this.#clock, this.#logger);
+    this.#logs = new TaskLogs(
+      this.#clock,
+      this.#logger,
+      options.printTaskOutput === true
+        ? new OutputPrinter(process.stdout, () => this.nodeId, this.#clock, this.#logger)
+        : null,
+    );
     this.#volumes = new Volumes({
       isShared: options.embedded?.sharesVolumes !== undefined,
       execUser,

@@ -130,7 +130,10 @@ t.test(
 
     await terminal.run(`quorate dev --port ${port}`);
     await terminal.run('quorate run --id example -- echo output');
-    t.match(await page('docs/guides/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
+    t.match(
+      await page('docs/guides/logs.md'),
+      /^made test\n(output\n){3}\S+Z output\n\{.*"output":"output\\n"/,
+    );
     t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
     t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
     t.match(await page('docs/operations/runbook.md'), /example/);

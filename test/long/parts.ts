@@ -12,6 +12,7 @@ const QUERIES_TEST = 'dist/test/queries/queries.long.js';
 const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
+const LOG_INCIDENTS_TEST = 'dist/test/browser/incidents-logs.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const HTTPS_TEST = 'dist/test/e2e/https.long.js';
 const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
@@ -288,6 +289,11 @@ export const PARTS: readonly Part[] = [
     name: 'ai-agent',
     what: 'examples/ai-agent in Chromium repeats no finished call and no text when its worker is killed',
     args: [...TEST, AI_AGENT_TEST],
+  },
+  {
+    name: 'incidents-logs',
+    what: 'an error at a known time is found in three clicks, or in two commands',
+    args: [...TEST, LOG_INCIDENTS_TEST],
   },
   {
     name: 'queries',

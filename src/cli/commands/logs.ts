@@ -1,9 +1,11 @@
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import type { LogChunk } from '../../client/logs.js';
+import type { LogChunk, LogOptions } from '../../client/logs.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { pluralize, printStderr, colorize, printJson } from '../lib/output.js';
+import { parseSince } from '../lib/date.js';
+import { formatLineTime } from '../lib/log-lines.js';
 import { UsageError } from '../lib/exit.js';
 import { parseId, parseInteger } from '../lib/parse.js';
 import {
@@ -14,16 +16,38 @@ import {
 } from '../lib/workflow-logs.js';
 import { followWorkflow } from '../lib/workflow-progress.js';
 
-interface Flags extends ClusterFlags {
+export interface TimeFlags {
+  readonly since?: string;
+  readonly timestamps?: boolean;
+}
+export type TimeOptions = Pick<LogOptions, 'since' | 'timestamps'>;
+
+export const addTimeOptions = (command: Command): Command =>
+  command
+    .option('-t, --timestamps', 'print before each line when it arrived, in UTC')
+    .option(
+      '--since <time>',
+      'only the lines from this time on: 10m (ago), 14:05 (local time), or 2026-03-01T14:05:00Z',
+    );
+
+/** Call it after a request, which tells the cluster's time. */
+export const parseTimeFlags = ({ since, timestamps }: TimeFlags): TimeOptions => ({
+  ...(since !== undefined && { since: parseSince(since) }),
+  ...(timestamps === true && { timestamps }),
+});
+
+interface Flags extends ClusterFlags, TimeFlags {
   readonly follow?: boolean;
   readonly all?: boolean;
   readonly tail?: string;
 }
 
 export const command = (): Command =>
-  createClusterCommand(
-    'logs',
-    'Print the output of a task: its stdout to stdout, its stderr to stderr. Of a workflow or array it prints the output of each task, after its name.',
+  addTimeOptions(
+    createClusterCommand(
+      'logs',
+      'Print the output of a task: its stdout to stdout, its stderr to stderr. Of a workflow or array it prints the output of each task, after its name.',
+    ),
   )
     .argument('<id>', 'the task, workflow or array')
     .option(
@@ -31,7 +55,7 @@ export const command = (): Command =>
       'follow the output until the task is finished; Ctrl-C does not stop the task',
     )
     .option('-n, --tail <lines>', 'begin this many lines before the current end')
-    .option('--all', 'begin with the first attempt, not with the latest one')
+    .option('--all', 'begin with the first attempt, not with the latest one; --since does that too')
     .addHelpText(
       'after',
       '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
@@ -44,16 +68,21 @@ export const command = (): Command =>
         throw new UsageError(
           '--tail begins in the latest attempt, and --all with the first one: use one of them',
         );
+      // An invalid time is reported even if no manager responds.
+      parseTimeFlags(flags);
       await withClient(flags, async (client) => {
         const { attempts, finishedAt, state, kind } = await client.getTask(task);
+        const times = parseTimeFlags(flags);
         const read = (id: string, follow: boolean): AsyncIterable<LogChunk> =>
           lines === null
             ? client.logs(id, {
                 follow,
+                ...times,
                 ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
               })
-            : tail(client, id, lines, follow);
-        if (kind === 'workflow') return printWorkflow(client, task, flags, (id) => read(id, false));
+            : tail(client, id, lines, follow, times);
+        if (kind === 'workflow')
+          return printWorkflow(client, task, flags, times, (id) => read(id, false));
         if (attempts.length === 0 && finishedAt === null)
           printStderr(
             colorize(
@@ -64,8 +93,16 @@ export const command = (): Command =>
           );
         const chunks = read(task, flags.follow === true);
         if (flags.json === true) for await (const chunk of chunks) printJson(toJson(chunk));
-        else if (!(await printLog(task, chunks)) && finishedAt !== null)
-          printStderr(colorize(process.stderr, 'dim', `${task} has written nothing (${state})`));
+        else if (
+          !(await printLog(task, chunks)) &&
+          (finishedAt !== null || times.since !== undefined)
+        ) {
+          const when =
+            times.since === undefined ? '' : ` since ${new Date(times.since).toISOString()}`;
+          printStderr(
+            colorize(process.stderr, 'dim', `${task} has written nothing${when} (${state})`),
+          );
+        }
       });
     });
 
@@ -79,6 +116,7 @@ async function printWorkflow(
   client: Client,
   id: string,
   { follow = false, json = false }: Flags,
+  times: TimeOptions,
   readEarlier: (id: string) => AsyncIterable<LogChunk>,
 ): Promise<void> {
   const createPrinter = (name: string, task: string): LogPrinter =>
@@ -89,7 +127,7 @@ async function printWorkflow(
           flush: () => {},
         }
       : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
-  const logs = { follow, createPrinter, readEarlier };
+  const logs = { follow, createPrinter, readEarlier, times };
   if (follow) return void (await followWorkflow(client, id, { isQuiet: true, logs }));
   let purged = 0;
   await new WorkflowLogs(client, id, logs).print(({ state }) => {
@@ -110,12 +148,13 @@ export async function* tail(
   task: string,
   lines: number,
   follow: boolean,
+  times: TimeOptions = {},
 ): AsyncGenerator<LogChunk> {
   let chunks: LogChunk[] = [];
   let skip = 0;
   for (let last = MIN_TAIL_BYTES; last <= MAX_TAIL_BYTES; last *= 8) {
     chunks = [];
-    for await (const chunk of client.logs(task, { last })) chunks.push(chunk);
+    for await (const chunk of client.logs(task, { last, ...times })) chunks.push(chunk);
     const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
     // A newline at the end belongs to the last line.
     let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
@@ -131,7 +170,11 @@ export async function* tail(
   }
   const last = chunks.at(-1);
   if (follow)
-    yield* client.logs(task, { follow, ...(last === undefined ? {} : { after: last.next }) });
+    yield* client.logs(task, {
+      follow,
+      ...times,
+      ...(last === undefined ? {} : { after: last.next }),
+    });
 }
 
 /** Writes each chunk to its stream or `to`, and notices to stderr. False if there was none. */
@@ -143,14 +186,36 @@ export async function printLog(
   const report = (text: string): void =>
     printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogChunk | null = null;
+  const isInLine = { stdout: false, stderr: false };
   for await (const chunk of chunks) {
     const { stream, bytes, missing } = chunk;
     for (const text of describeGaps(chunk, last)) report(text);
     if (missing !== null) report(missing);
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
     // order if both go to the same place.
-    if (bytes.length > 0) process[to ?? stream].write(bytes);
+    const target = process[to ?? stream];
+    if (chunk.time === undefined) {
+      if (bytes.length > 0) target.write(bytes);
+    } else {
+      // After a gap, and in a new attempt, a line begins even if the one before was not finished.
+      if (chunk.epoch !== last?.epoch || chunk.skipped > 0)
+        for (const each of ['stdout', 'stderr'] as const) {
+          if (isInLine[each]) process[to ?? each].write('\n');
+          isInLine[each] = false;
+        }
+      if (bytes.length > 0) {
+        target.write(prefixLines(bytes, formatLineTime(chunk.time), isInLine[stream]));
+        isInLine[stream] = bytes.at(-1) !== NEWLINE;
+      }
+    }
     last = chunk;
   }
   return last !== null;
 }
+
+/** Latin-1 has one character for each byte, so output that is not UTF-8 stays as it is. */
+const prefixLines = (bytes: Buffer, prefix: string, isInLine: boolean): Buffer =>
+  Buffer.from(
+    (isInLine ? '' : prefix) + bytes.toString('latin1').replace(/\n(?!$)/g, `\n${prefix}`),
+    'latin1',
+  );

@@ -13,13 +13,20 @@ import {
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
-import { LogLines } from '../lib/log-lines.js';
+import { formatLineTime, LogLines } from '../lib/log-lines.js';
 import { formatDuration, formatTime, printStderr, printList, printResult } from '../lib/output.js';
 import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
 import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
 import { createExecCommand } from './exec.js';
-import { MAX_LINES, tail } from './logs.js';
+import {
+  addTimeOptions,
+  MAX_LINES,
+  parseTimeFlags,
+  tail,
+  type TimeFlags,
+  type TimeOptions,
+} from './logs.js';
 import {
   addRolloutOptions,
   followRollout,
@@ -87,20 +94,33 @@ export const command = (): Command =>
     )
     .addCommand(createExecCommand())
     .addCommand(
-      createClusterCommand(
-        'logs',
-        'Print the output of the instances and of beforeRollout, each line with its id.',
+      addTimeOptions(
+        createClusterCommand(
+          'logs',
+          'Print the output of the instances and of beforeRollout, each line with its id.',
+        ),
       )
         .argument('<name>', 'the service')
         .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
-        .option('-n, --tail <lines>', 'the last lines of each instance', '20')
-        .action((id: string, flags: ClusterFlags & { follow?: boolean; tail: string }) => {
-          const lines = parseInteger(flags.tail, '--tail', 0, MAX_LINES);
-          const options = { lines, follow: flags.follow === true, json: flags.json === true };
-          return withClient(flags, async (client) =>
-            printLogs(client, await resolveId(client, 'service', id), options),
-          );
-        }),
+        .option(
+          '-n, --tail <lines>',
+          'the last lines of each instance (default: 20, or all with --since)',
+        )
+        .action(
+          (id: string, flags: ClusterFlags & TimeFlags & { follow?: boolean; tail?: string }) => {
+            const { since } = parseTimeFlags(flags);
+            const lines =
+              parseOptional(parseInteger, flags.tail, '--tail', 0, MAX_LINES) ??
+              (since === undefined ? 20 : null);
+            const options = { lines, follow: flags.follow === true, json: flags.json === true };
+            return withClient(flags, async (client) =>
+              printLogs(client, await resolveId(client, 'service', id), {
+                ...options,
+                times: parseTimeFlags(flags),
+              }),
+            );
+          },
+        ),
     );
 
 const createChange = (name: string, description: string): Command =>
@@ -199,7 +219,9 @@ function formatService(service: ServiceView): string {
 }
 
 interface LogOptions {
-  readonly lines: number;
+  /** Null for all lines. */
+  readonly lines: number | null;
+  readonly times: TimeOptions;
   readonly follow: boolean;
   readonly json: boolean;
 }
@@ -209,34 +231,61 @@ const NEW_INSTANCES_MS = 1000;
 async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
   const seen = new Set<string>();
   let { lines } = options;
+  const { since } = options.times;
+  let ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
   for (;;) {
     const { instances, beforeRolloutTaskId } = await client.services.get(id);
     const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
-    for (const instance of [beforeRolloutTaskId, ...started]) {
+    for (const instance of [beforeRolloutTaskId, ...ended, ...started]) {
       if (instance === undefined || seen.has(instance)) continue;
       seen.add(instance);
       const printing = printInstanceLog(client, instance, { ...options, lines });
-      if (options.follow)
+      if (options.follow && !ended.includes(instance))
         printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
       else await printing;
     }
     if (!options.follow) return;
-    lines = MAX_LINES;
+    lines = null;
+    ended = [];
     await sleep(systemClock, NEW_INSTANCES_MS);
   }
+}
+
+/** The instances that have crashed or were replaced since then, oldest first. */
+async function listEndedInstances(
+  client: Client,
+  serviceId: string,
+  since: number,
+): Promise<string[]> {
+  const ended: { id: string; finishedAt: number }[] = [];
+  for await (const { id, finishedAt, attempts } of client.listTasks({
+    serviceId,
+    since: new Date(since).toISOString(),
+  }))
+    if (finishedAt !== null && finishedAt >= since && attempts.length > 0)
+      ended.push({ id, finishedAt });
+  return ended.sort((a, b) => a.finishedAt - b.finishedAt).map(({ id }) => id);
 }
 
 async function printInstanceLog(
   client: Client,
   instance: string,
-  { lines, follow, json }: LogOptions,
+  { lines, follow, json, times }: LogOptions,
 ): Promise<void> {
   const output = new LogLines((stream, texts) => {
-    for (const text of texts)
-      printResult({ json }, { instance, stream, text }, `${instance} | ${sanitize(text)}`);
+    for (const { text, time } of texts)
+      printResult(
+        { json },
+        { instance, stream, text, ...(time !== undefined && { time }) },
+        `${instance} | ${formatLineTime(time)}${sanitize(text)}`,
+      );
   });
   try {
-    for await (const chunk of tail(client, instance, lines, follow)) output.push(chunk);
+    const chunks =
+      lines === null
+        ? client.logs(instance, { follow, ...times })
+        : tail(client, instance, lines, follow, times);
+    for await (const chunk of chunks) output.push(chunk);
   } catch (error) {
     // taskNotFound is expected: the instance was replaced and deleted meanwhile.
     if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;

@@ -52,6 +52,7 @@ export interface Flags extends ServiceFlags {
   volumes?: string;
   slots?: string;
   maxLogSize?: string;
+  printTaskOutput?: boolean;
   imageRetention?: string;
   threads?: string;
   dataDir?: string;
@@ -118,6 +119,10 @@ export function createCommand(): Command {
     .option(
       '--max-log-size <size>',
       'disk space for logs of tasks under --data-dir: those longer than 64KiB, and those to be kept (default: 1GiB, or a tenth of the disk; 0: none)',
+    )
+    .option(
+      '--print-task-output',
+      "also print the output of tasks to stdout, as JSON lines with the task's id, for a log collector",
     )
     .option(
       '--device <kind=ids>',
@@ -302,6 +307,7 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
         name('--image-retention'),
       ),
       maxLogSize: parseOptional(parseSizeBytes, flags.maxLogSize, name('--max-log-size')),
+      printTaskOutput: flags.printTaskOutput,
       isolation: flags.isolation,
     }),
   };

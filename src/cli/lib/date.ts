@@ -1,6 +1,7 @@
 import { systemClock } from '../../shared/clock.js';
 import type { WallTime } from '../../model/time.js';
-import { parseDurationFlag } from './parse.js';
+import { parseDurationMs } from '../../model/durations.js';
+import { UsageError } from './exit.js';
 
 /** Smaller differences are ignored: the header has whole seconds, and arrives late. */
 const TOLERANCE_MS = 3000;
@@ -18,6 +19,30 @@ export function readDate(header: string | undefined): void {
 /** The cluster's time in milliseconds since 1970, for ages: the local clock can be wrong. */
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
 
-/** The time that lies the duration of --since back, by the cluster's clock. */
-export const parseSince = (text: string): WallTime =>
-  Math.max(0, Math.round(clusterNowMs() - parseDurationFlag(text, '--since')));
+const TIME_OF_DAY = /^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/;
+const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(Z|[+-]\d\d:\d\d)?$/i;
+const UNIX_SECONDS = /^\d{9,10}(\.\d+)?$/;
+
+/**
+ * Parses --since: a duration that counts back from the cluster's time, a date as in RFC 3339, seconds
+ * since 1970, or the last time that the clock showed a time of day. Without a zone, a time is local.
+ */
+export function parseSince(text: string): WallTime {
+  const time = toTime(text);
+  if (Number.isNaN(time))
+    throw new UsageError(
+      `--since ${text}: not a duration or a time; write 10m, 1h30m, 14:05, 2026-03-01T14:05:00 in local time, or 2026-03-01T14:05:00Z`,
+    );
+  return Math.max(0, Math.round(time));
+}
+
+function toTime(text: string): number {
+  if (UNIX_SECONDS.test(text)) return Number(text) * 1000;
+  const [, day, time = '00:00', zone = ''] = DATE.exec(text) ?? [];
+  if (day !== undefined) return Date.parse(`${day}T${time}${zone.toUpperCase()}`);
+  const [, hours, minutes, seconds = 0] = TIME_OF_DAY.exec(text) ?? [];
+  if (hours === undefined) return clusterNowMs() - parseDurationMs(text);
+  const date = new Date(clusterNowMs());
+  date.setHours(Number(hours), Number(minutes), Number(seconds), 0);
+  return date.getTime() > clusterNowMs() ? date.setDate(date.getDate() - 1) : date.getTime();
+}

@@ -5,22 +5,43 @@ type Stream = LogChunk['stream'];
 /** A longer line is printed in parts. */
 const MAX_LINE_CHARS = 65_536;
 
-const createReader = () => ({ decoder: new TextDecoder(), rest: '' });
+/** A line without its line feed. `time` is undefined unless the log was read with `timestamps`. */
+export interface Line {
+  readonly text: string;
+  readonly time: LogChunk['time'];
+}
+
+/** What --timestamps prints before a line. Output of a worker of 0.6.0 has no times. */
+export const formatLineTime = (time: Line['time']): string =>
+  time === undefined ? '' : `${time === null ? '-'.padEnd(24) : new Date(time).toISOString()} `;
+
+/** `time` is that of the unfinished line in `rest`. */
+const createReader = () => ({
+  decoder: new TextDecoder(),
+  rest: '',
+  time: undefined as Line['time'],
+});
 
 /** Turns the log of one task into whole lines, so that it can be printed among other logs. */
 export class LogLines {
   readonly #readers = { stdout: createReader(), stderr: createReader() };
-  readonly #print: (stream: Stream, lines: readonly string[]) => void;
+  readonly #print: (stream: Stream, lines: readonly Line[]) => void;
 
-  constructor(print: (stream: Stream, lines: readonly string[]) => void) {
+  constructor(print: (stream: Stream, lines: readonly Line[]) => void) {
     this.#print = print;
   }
 
-  push({ stream, bytes }: LogChunk): void {
+  push({ stream, bytes, time }: LogChunk): void {
     const reader = this.#readers[stream];
+    const firstTime = reader.rest === '' ? time : reader.time;
     const lines = (reader.rest + reader.decoder.decode(bytes, { stream: true })).split('\n');
     reader.rest = (lines.at(-1) as string).length > MAX_LINE_CHARS ? '' : (lines.pop() as string);
-    if (lines.length > 0) this.#print(stream, lines);
+    reader.time = lines.length > 0 ? time : firstTime;
+    if (lines.length > 0)
+      this.#print(
+        stream,
+        lines.map((text, index) => ({ text, time: index === 0 ? firstTime : time })),
+      );
   }
 
   /** Prints the lines that have no line feed yet. */
@@ -29,7 +50,7 @@ export class LogLines {
       const reader = this.#readers[stream];
       const line = reader.rest + reader.decoder.decode();
       reader.rest = '';
-      if (line !== '') this.#print(stream, [line]);
+      if (line !== '') this.#print(stream, [{ text: line, time: reader.time }]);
     }
   }
 }

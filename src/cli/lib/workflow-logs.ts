@@ -1,8 +1,8 @@
 import type { Client } from '../../client/client.js';
-import type { LogChunk, LogOffset } from '../../client/logs.js';
+import type { LogChunk, LogOffset, LogOptions } from '../../client/logs.js';
 import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
 import { formatError } from './exit.js';
-import { LogLines } from './log-lines.js';
+import { formatLineTime, LogLines } from './log-lines.js';
 import { formatCount } from './output.js';
 import { sanitize } from './text.js';
 
@@ -30,6 +30,8 @@ export interface WorkflowLogOptions {
   createPrinter(name: string, id: string): LogPrinter;
   /** Reads the output that a task has at the first `print`. Default: that of all its attempts. */
   readonly readEarlier?: (id: string) => AsyncIterable<LogChunk>;
+  /** The flags --since and --timestamps. */
+  readonly times?: Pick<LogOptions, 'since' | 'timestamps'>;
   readonly signal?: AbortSignal;
 }
 
@@ -118,7 +120,7 @@ export class WorkflowLogs {
 
   /** Never rejects. */
   async #read({ id, finishedAt }: WorkflowTask): Promise<Batch> {
-    const { follow, readEarlier, signal } = this.#options;
+    const { follow, readEarlier, times, signal } = this.#options;
     const position = this.#positions.get(id) ?? {
       next: null,
       isEarlier: this.#isFirst,
@@ -134,6 +136,7 @@ export class WorkflowLogs {
             after: position.next ?? { epoch: 0, from: 0 },
             // This is the last read of an ended task, so it waits for a manager that is behind.
             follow: follow && finishedAt !== null,
+            ...times,
             ...(signal && { signal }),
           })) {
         chunks.push(chunk);
@@ -173,7 +176,10 @@ export function createLinePrinter(
   write: (text: string, stream: LogChunk['stream']) => void,
 ): LogPrinter {
   const lines = new LogLines((stream, texts) =>
-    write(texts.map((text) => `${name} | ${text}`).join('\n'), stream),
+    write(
+      texts.map(({ text, time }) => `${name} | ${formatLineTime(time)}${text}`).join('\n'),
+      stream,
+    ),
   );
   const notices = new Set<string>();
   let last: Pick<LogChunk, 'epoch'> | null = null;

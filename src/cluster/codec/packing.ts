@@ -223,13 +223,15 @@ export const stateFromLetter = (letter: unknown): State =>
 
 export function packResult(result: AttemptResult | null): PackedFields | null {
   if (result === null) return null;
-  const { payload } = result;
-  return packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
+  const { payload, outputTimes } = result;
+  const packed = packFields(NO_RESULT, result, payload ? { payload: formatValue(payload) } : 0);
+  return outputTimes === undefined ? packed : Object.assign(packed || {}, { outputTimes });
 }
 
 export function unpackResult(packed: unknown): AttemptResult {
   if (packed === 0) return NO_RESULT;
-  const result = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
-  const { payload } = packed as { readonly payload?: string };
+  const { payload, outputTimes } = packed as Partial<AttemptResult<string>>;
+  const result: AttemptResult = pickFields(NO_RESULT, packed as Partial<AttemptResult>);
+  if (outputTimes !== undefined) Object.assign(result, { outputTimes });
   return payload === undefined ? result : { ...result, payload: parseValue(payload) };
 }

@@ -504,7 +504,8 @@ function keepLog(
   if (outcome === 'succeeded' || result?.output === '' || !mayOverdraw(state, 0, LOG_OVERDRAFT))
     return;
   const hasText = result !== null && checkSpace(state, output.length) === null;
-  const tail = hasText ? { output, outputOffset, outputSegments, outputBase64 } : null;
+  const times = result?.outputTimes && { outputTimes: result.outputTimes };
+  const tail = hasText ? { output, outputOffset, outputSegments, outputBase64, ...times } : null;
   const index = (state.attemptLogs.get(id).at(-1)?.index ?? -1) + 1;
   state.attemptLogs.add(id, { index, attempt, epoch, nodeId, tail });
 }

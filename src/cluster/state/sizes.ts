@@ -266,6 +266,7 @@ export function statusBytes(status: TaskStatus): number {
   if (status.closing !== null && result !== null)
     bytes +=
       errorsBytes(result.errors) +
+      valueBytes(result.outputTimes) +
       REFERENCE_BYTES +
       valueBytes([
         result.output,
@@ -289,7 +290,8 @@ function errorsBytes(errors: readonly SerializedError[]): number {
 export const attemptLogBytes = ({ nodeId, tail }: AttemptLog): number =>
   ATTEMPT_BYTES +
   nodeId.length +
-  valueBytes(tail && [tail.output, tail.outputSegments, tail.outputBase64]);
+  valueBytes(tail && [tail.output, tail.outputSegments, tail.outputBase64]) +
+  valueBytes(tail?.outputTimes);
 
 export const waitBytes = ({ taskId, name, line }: OpenWait): number =>
   WAIT_BYTES + taskId.length + textBytes(name) + (line ? WAIT_BYTES + line.id.length : 0);

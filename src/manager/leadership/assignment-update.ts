@@ -93,7 +93,7 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
 });
 
 /**
- * Adds what a handler's context tells about the submit. PERF: leaves out empty fields, and changes the
+ * Adds the queue, and what a handler's context tells about the submit. PERF: leaves out empty fields, and changes the
  * assignment itself, because V8 gives each spread copy with a new field a hidden class of its own.
  */
 function withSubmit(
@@ -101,7 +101,8 @@ function withSubmit(
   { run, options: { queue }, own: { group, labels }, submitted }: FullTask,
   { clockSegments }: Reader['state'],
 ): Assignment {
-  if (run.type !== 'handler') return assignment;
+  if (run.type !== 'handler')
+    return queue === '' ? assignment : Object.assign(assignment, { queue });
   return Object.assign(assignment, {
     submittedAt: toWallTime(clockSegments, submitted.at),
     ...(queue !== '' && { queue }),

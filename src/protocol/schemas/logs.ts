@@ -3,9 +3,16 @@ import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
 import { Duration, Closed, Query } from './common.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const { output, outputSegments, outputBase64 } = AttemptResultSchema.properties;
+const { output, outputSegments, outputBase64, outputTimes } = AttemptResultSchema.properties;
 /** The output in the format of a result: see NO_RESULT in model/model.ts. */
-const outputFields = { output, outputSegments, outputBase64 };
+const outputFields = { output, outputSegments, outputBase64, outputTimes };
+const sinceOffset = Type.Optional(
+  Type.Integer({
+    minimum: 0,
+    description:
+      'With `since`: the bytes before this position were left out because they are older. They are not lost',
+  }),
+);
 
 /** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
 const LogOffsetSchema = Closed({ epoch: Offset, from: Offset });
@@ -29,6 +36,7 @@ export const LogPageSchema = Type.Object({
     description:
       'The position of the first byte. If it is larger than requested, the bytes in between are lost',
   }),
+  sinceOffset,
   ...outputFields,
   missing: Type.Union([Type.String(), Type.Null()], {
     description: 'Why a part of the output may be missing now, for people',
@@ -44,11 +52,13 @@ export interface LogRequest extends LogOffset {
   readonly taskId: string;
   /** How long the response can wait for new output. */
   readonly waitMs: number;
+  /** Leaves out the lines before this time. Workers of 0.6.0 ignore it. */
+  readonly since?: number;
 }
 
 /** `finished` marks the end of the attempt's output. Null if the worker has no output of it. */
 export const LogResponseSchema = Type.Union([
-  Closed({ from: Offset, to: Offset, ...outputFields, finished: Type.Boolean() }),
+  Closed({ from: Offset, to: Offset, sinceOffset, ...outputFields, finished: Type.Boolean() }),
   Type.Null(),
 ]);
 export type LogResponse = Static<typeof LogResponseSchema>;
@@ -65,6 +75,12 @@ export const LogQuerySchema = Query({
     maximum: Number.MAX_SAFE_INTEGER,
     description:
       'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
+  }),
+  since: Type.Integer({
+    minimum: 0,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description:
+      'Leaves out the lines that arrived before this time, in milliseconds since 1970. Without `epoch` and `from`, all attempts are searched',
   }),
   wait: Duration('wait', 'How long to wait for new output'),
   consistency: Type.Enum(['linearizable', 'stale']),

@@ -1,3 +1,4 @@
+import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { type Static, Type } from 'typebox';
 import {
   ATTEMPT_OUTCOMES,
@@ -179,6 +180,15 @@ export const AttemptResultSchema = Type.Object({
     Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
   ),
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
+  outputTimes: Type.Optional(
+    Type.Unsafe<readonly number[]>(
+      Type.Array(Type.Integer({ minimum: -(2 ** 45), maximum: 2 ** 45 }), {
+        maxItems: 2 * MAX_TIME_MARKS,
+        description:
+          'When the lines of the output arrived, as pairs of numbers: the bytes and the milliseconds since the pair before. The first pair counts from the beginning of the output and from 1970. Missing if no times were recorded',
+      }),
+    ),
+  ),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,
   error: Nullable(Type.String({ maxLength: 65_536 })),

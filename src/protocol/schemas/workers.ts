@@ -305,8 +305,9 @@ export interface Assignment extends RunOptions {
   readonly headers?: { readonly [name: string]: string };
   /** Set for a handler: milliseconds since 1970. */
   readonly submittedAt?: number;
-  /** For a handler. Missing if the queue has the handler's name, or if the others are empty. */
+  /** Missing if a job is in its default queue. Managers of 0.6.0 send it only for a handler. */
   readonly queue?: string;
+  /** For a handler. Missing if they are empty. */
   readonly group?: string;
   readonly labels?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */

@@ -232,7 +232,9 @@ export function createOutcome(
         : error,
   };
   const outputBytes =
-    result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputSegments.length;
+    result.output.length +
+    (result.outputBase64?.length ?? 0) +
+    6 * (result.outputSegments.length + (result.outputTimes?.length ?? 0));
   const errorBytes =
     (result.error?.length ?? 0) +
     (result.errors.length > 0 ? JSON.stringify(result.errors).length : 0);
@@ -247,11 +249,15 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   return {
     ...outcome,
     result: { ...outcome.result, ...written },
-    bytes: outcome.bytes + written.output.length,
+    bytes: outcome.bytes + written.output.length + 6 * (written.outputTimes?.length ?? 0),
   };
 }
 
-const REPORTED_FIELDS = { ...NO_RESULT, payload: undefined as never };
+const REPORTED_FIELDS = {
+  ...NO_RESULT,
+  payload: undefined as never,
+  outputTimes: undefined as never,
+};
 
 /** PERF: omits default values, which would be most of a report's bytes. */
 export const toReportedResult = (result: AttemptResult): ReportedResult =>

@@ -1,6 +1,14 @@
 import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { AttemptResult } from '../../model/model.js';
+import {
+  findSince,
+  MAX_TIME_MARKS,
+  sliceMarks,
+  splitOutput,
+  thinMarks,
+  type TimeMark,
+} from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -16,6 +24,9 @@ const INITIAL_BYTES = 1024;
 const OBJECT_BYTES = 768;
 const STORE_BYTES = 1536;
 const SEGMENT_BYTES = 8;
+/** The same for the time of a line. */
+const MARK_BYTES = 64;
+const LINE_FEED = 0x0a;
 /** Short output stays in memory for this long, so that quick attempts do not touch the disk. */
 const PERSIST_DELAY_MS = 500;
 
@@ -26,6 +37,8 @@ export interface OutputChunk {
   readonly bytes: Buffer;
   /** Byte lengths of the alternating stdout and stderr segments of `bytes`. The first can be 0. */
   readonly segments: readonly number[];
+  /** When the lines of `bytes` arrived. */
+  readonly marks: readonly TimeMark[];
 }
 
 /** A ring buffer with the last `capacity` bytes of output. It grows on demand. */
@@ -37,6 +50,8 @@ export class OutputRing {
   #segments: number[] = [0];
   /** The number of bytes before the first part in `segments`. */
   #droppedBytes = 0;
+  /** Their offsets are positions in the whole output. */
+  #marks: TimeMark[] = [];
 
   constructor(capacity: number) {
     this.#capacity = capacity;
@@ -52,13 +67,23 @@ export class OutputRing {
     return Math.max(this.#droppedBytes, this.#written - this.#capacity);
   }
 
-  /** The memory of the buffer and of the segments. */
+  /** The memory of the buffer, the segments and the times. */
   get heldBytes(): number {
-    return (this.#ring?.length ?? 0) + SEGMENT_BYTES * this.#segments.length;
+    return (
+      (this.#ring?.length ?? 0) +
+      SEGMENT_BYTES * this.#segments.length +
+      MARK_BYTES * this.#marks.length
+    );
   }
 
-  write(stream: OutputStream, chunk: Uint8Array): void {
+  /** The time of the newest line, or null if there is none. */
+  get lastTime(): WallTime | null {
+    return this.#marks.at(-1)?.time ?? null;
+  }
+
+  write(stream: OutputStream, chunk: Uint8Array, time: WallTime | null = null): void {
     if (chunk.length === 0) return;
+    if (time !== null && time !== this.lastTime) this.#marks.push({ offset: this.#written, time });
     this.#ring = this.#grow(Math.min(this.#capacity, this.#written + chunk.length));
     this.#written += chunk.length;
     const tail =
@@ -72,6 +97,20 @@ export class OutputRing {
     if (odd !== (stream === 'stderr')) this.#segments.push(0);
     (this.#segments[this.#segments.length - 1] as number) += chunk.length;
     if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
+    if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
+  }
+
+  /** See `findSince` in model/output-times.ts. */
+  findSince(since: WallTime): number | null {
+    const position = findSince(this.#marks, since, this.#written);
+    // A position before the kept bytes may rest on marks that were thinned out.
+    return position !== null && position >= this.begin ? position : null;
+  }
+
+  #dropOldestMarks(): void {
+    const { begin } = this;
+    const first = this.#marks.findLastIndex(({ offset }) => offset <= begin);
+    this.#marks = thinMarks(this.#marks.slice(Math.max(0, first))) as TimeMark[];
   }
 
   /** Begins at this position, because the bytes before it are kept elsewhere. Must be empty. */
@@ -104,7 +143,8 @@ export class OutputRing {
   slice(from: number, to: number): OutputChunk {
     const ring = this.#ring;
     const capacity = this.#capacity;
-    if (ring === null || from === to) return { from, bytes: Buffer.alloc(0), segments: [] };
+    if (ring === null || from === to)
+      return { from, bytes: Buffer.alloc(0), segments: [], marks: [] };
     const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
     const bytes =
       start < end
@@ -114,6 +154,7 @@ export class OutputRing {
       from,
       bytes,
       segments: sliceSegments(this.#segments, from - this.#droppedBytes, to - this.#droppedBytes),
+      marks: sliceMarks(this.#marks, from, to),
     };
   }
 
@@ -127,6 +168,7 @@ export class OutputRing {
     if (this.#ring === null) return;
     // An array that has grown has spare capacity.
     this.#segments = this.#segments.slice();
+    this.#dropOldestMarks();
     const { from, bytes } = this.slice(this.begin, this.#written);
     if (bytes.length === this.#capacity) return;
     this.#capacity = Math.max(1, bytes.length);
@@ -151,8 +193,10 @@ type OutputFields = EncodedOutput & Pick<AttemptResult, 'outputOffset' | 'output
 export interface OutputStore {
   /** The position after the last byte. */
   readonly total: number;
-  /** Copies the chunk. Never throws. */
-  append(stream: OutputStream, chunk: Uint8Array): void;
+  /** Copies the chunk, all of whose lines have this time. Never throws. */
+  append(stream: OutputStream, chunk: Uint8Array, time: WallTime | null): void;
+  /** See `findSince` in model/output-times.ts. Never rejects. */
+  findSince(since: WallTime): Promise<number | null>;
   /** Reads at most `PAGE_BYTES` from this position, or from the next one that it has. */
   read(from: number): Promise<OutputChunk>;
   end(): void;
@@ -168,6 +212,13 @@ export interface ReopenedStore {
   readonly store: OutputStore;
   /** The time of its last write. */
   readonly writtenAt: WallTime;
+}
+
+/** Receives the output of an attempt as it arrives, after its secrets were masked. */
+export interface OutputCopy {
+  /** `position` is that of the chunk in the whole output. The chunk is valid only during the call. */
+  write(stream: OutputStream, chunk: Uint8Array, time: WallTime, position: number): void;
+  end(): void;
 }
 
 /** Rewrites a stream. `end` returns the bytes that `write` has held back. */
@@ -194,9 +245,22 @@ export class AttemptOutput {
   #readers: Set<() => void> | null = null;
   #finished = false;
   #masked: Readonly<Record<OutputStream, StreamFilter>> | null = null;
+  readonly #clock: Clock | null;
+  #copy: OutputCopy | null = null;
+  /** Whether the last line of each stream still lacks its line feed. */
+  #isInStdoutLine = false;
+  #isInStderrLine = false;
 
-  /** Without a log store only the last part of the output is kept. */
-  constructor(assignment: Assignment | null = null, logStore: OutputStoreFactory | null = null) {
+  /**
+   * Without a log store only the last part of the output is kept. Without a clock, no times are
+   * recorded.
+   */
+  constructor(
+    assignment: Assignment | null = null,
+    logStore: OutputStoreFactory | null = null,
+    clock: Clock | null = null,
+  ) {
+    this.#clock = clock;
     this.#assignment = assignment;
     this.#logStore = logStore;
   }
@@ -234,9 +298,18 @@ export class AttemptOutput {
     if (!mask.isEmpty) this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
-  /** Copies the chunk. */
-  write(stream: OutputStream, chunk: Uint8Array): void {
-    this.#append(stream, this.#masked === null ? chunk : this.#masked[stream].write(chunk));
+  /** From now on, the output is also given to `copy`. */
+  copyTo(copy: OutputCopy): void {
+    this.#copy = copy;
+  }
+
+  /** Copies the chunk. `writtenAt` is for output that is read late, from the log of an engine. */
+  write(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
+    this.#append(
+      stream,
+      this.#masked === null ? chunk : this.#masked[stream].write(chunk),
+      writtenAt,
+    );
   }
 
   /** Writes the bytes that were held back as a possible prefix of a secret. */
@@ -246,7 +319,7 @@ export class AttemptOutput {
         this.#append(stream, this.#masked[stream].end());
   }
 
-  #append(stream: OutputStream, chunk: Uint8Array): void {
+  #append(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
     if (chunk.length === 0 || this.#finished) return;
     if (this.#store === null) {
       if ((this.#assignment?.logRetention ?? 0) > 0 || !this.#ring.canHold(chunk.length))
@@ -254,9 +327,25 @@ export class AttemptOutput {
       else
         this.#persistTimer ??= this.#logStore?.clock.after(PERSIST_DELAY_MS, () => this.persist());
     }
-    this.#store?.append(stream, chunk);
-    this.#ring.write(stream, chunk);
+    const time = this.#clock === null ? null : Math.floor(writtenAt ?? this.#clock.wallMs());
+    if (time !== null) this.#copy?.write(stream, chunk, time, this.total);
+    const isInLine = stream === 'stdout' ? this.#isInStdoutLine : this.#isInStderrLine;
+    const { lastTime } = this.#ring;
+    if (isInLine && time !== lastTime) {
+      // The new time begins with the next line, so that `since` never cuts a line in two.
+      const lineEnd = chunk.indexOf(LINE_FEED) + 1 || chunk.length;
+      this.#keep(stream, chunk.subarray(0, lineEnd), lastTime);
+      this.#keep(stream, chunk.subarray(lineEnd), time);
+    } else this.#keep(stream, chunk, time);
+    const isOpen = chunk[chunk.length - 1] !== LINE_FEED;
+    if (stream === 'stdout') this.#isInStdoutLine = isOpen;
+    else this.#isInStderrLine = isOpen;
     this.#wake();
+  }
+
+  #keep(stream: OutputStream, chunk: Uint8Array, time: WallTime | null): void {
+    this.#store?.append(stream, chunk, time);
+    this.#ring.write(stream, chunk, time);
   }
 
   /** Stores the output so far and from now on, so that it survives this process. */
@@ -273,8 +362,12 @@ export class AttemptOutput {
   /** The output for the result of the attempt. */
   result(): OutputFields {
     this.#flush();
-    const { from, bytes, segments } = this.#ring.output();
-    return { ...encodeOutput(bytes, segments), outputOffset: from, outputTruncated: from > 0 };
+    const { from, bytes, segments, marks } = this.#ring.output();
+    return {
+      ...encodeOutput(bytes, segments, marks),
+      outputOffset: from,
+      outputTruncated: from > 0,
+    };
   }
 
   /** The attempt has finished. Later writes are ignored. */
@@ -285,23 +378,38 @@ export class AttemptOutput {
     this.#finished = true;
     this.#ring.shrink();
     this.#store?.end();
+    this.#copy?.end();
     this.#wake();
     // The output outlives its attempt, and must not keep the input and secrets alive. A timer does
     // that too, through the asynchronous context of the handler that has started it.
-    this.#assignment = this.#masked = this.#readers = null;
+    this.#assignment = this.#masked = this.#readers = this.#copy = null;
     this.#persistTimer = undefined;
   }
 
-  /** Reads from a position (from the end if negative). Waits up to `waitMs` for new output. */
-  async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogResponse>> {
+  /**
+   * Reads from a position (from the end if negative), but not before the first line that arrived at
+   * `since` or later. Waits up to `waitMs` for new output.
+   */
+  async read(
+    from: number,
+    waitMs: number,
+    clock: Clock,
+    since?: WallTime,
+  ): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);
+    const sinceOffset = since === undefined ? null : await this.#findSince(since);
     // Persist the output, so that what a reader has seen survives a restart of the worker.
     this.persist();
     return toLogResponse(
-      await this.#readChunk(from < 0 ? Math.max(0, this.total + from) : from),
+      await this.#readChunk(Math.max(sinceOffset ?? 0, from < 0 ? this.total + from : from)),
       (to) => this.#finished && to >= this.total,
+      sinceOffset,
     );
+  }
+
+  async #findSince(since: WallTime): Promise<number | null> {
+    return this.#ring.findSince(since) ?? this.#store?.findSince(since) ?? null;
   }
 
   async #readChunk(from: number): Promise<OutputChunk> {
@@ -336,12 +444,9 @@ export class AttemptOutput {
 }
 
 /** Copies the output so far into a new store. */
-function withOutputSoFar(store: OutputStore, { bytes, segments }: OutputChunk): OutputStore {
-  let offset = 0;
-  for (const [index, length] of segments.entries()) {
-    store.append(index % 2 === 0 ? 'stdout' : 'stderr', bytes.subarray(offset, offset + length));
-    offset += length;
-  }
+function withOutputSoFar(store: OutputStore, soFar: OutputChunk): OutputStore {
+  for (const { stream, bytes, time } of splitOutput(soFar.bytes, soFar.segments, soFar.marks))
+    store.append(stream, bytes, time);
   return store;
 }
 
@@ -349,12 +454,14 @@ function withOutputSoFar(store: OutputStore, { bytes, segments }: OutputChunk): 
 export function toLogResponse(
   chunk: OutputChunk,
   isComplete: (to: number) => boolean,
+  sinceOffset: number | null,
 ): NonNullable<LogResponse> {
   const end = chunk.from + chunk.bytes.length;
   const whole = isComplete(end) ? chunk : trimPartialCharacter(chunk);
   const to = whole.from + whole.bytes.length;
   return {
-    ...encodeOutput(whole.bytes, whole.segments),
+    ...encodeOutput(whole.bytes, whole.segments, whole.marks),
+    ...(sinceOffset !== null && { sinceOffset }),
     from: whole.from,
     to,
     finished: isComplete(to),
@@ -363,7 +470,7 @@ export function toLogResponse(
 
 /** Cuts off an incomplete character (UTF-8) at the end. The next chunk has all of it. */
 function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
-  const { from, bytes, segments } = chunk;
+  const { from, bytes, segments, marks } = chunk;
   let lead = bytes.length - 1;
   while (lead > bytes.length - 4 && lead > 0 && ((bytes[lead] as number) & 0xc0) === 0x80) lead--;
   const first = bytes[lead] ?? 0;
@@ -375,5 +482,6 @@ function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
     from,
     bytes: bytes.subarray(0, lead),
     segments: [...segments.slice(0, -1), last - surplus],
+    marks: sliceMarks(marks, 0, lead),
   };
 }

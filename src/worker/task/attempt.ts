@@ -1,3 +1,4 @@
+import { DEFAULT_QUEUE } from '../../model/queue.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type {
@@ -44,6 +45,12 @@ export interface Attempt {
   /** null until a handler uses it, or managers append to it. */
   history: RemoteHistory | null;
 }
+
+/** The queue of a job. Returns undefined for an instance of a service, which is in no queue. */
+export const getQueue = ({ queue, run, instance }: Assignment): string | undefined =>
+  instance === undefined
+    ? (queue ?? (run.type === 'handler' ? run.name : DEFAULT_QUEUE))
+    : undefined;
 
 export const isAdoptable = ({ run, reason }: Attempt): boolean =>
   reason === null && run?.isAdoptable === true;

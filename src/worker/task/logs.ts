@@ -5,6 +5,7 @@ import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { toLogResponse, AttemptOutput } from '../executors/output.js';
 import { LogStore } from './log-store.js';
+import type { OutputPrinter } from './output-printer.js';
 
 /**
  * The memory for the output of finished attempts. It is kept for late readers, because the cluster
@@ -21,8 +22,11 @@ export class TaskLogs {
   readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();
   #finishedBytes = 0;
   #logStore: LogStore | null = null;
+  /** Null unless the output is also printed to the worker's stdout. */
+  readonly printer: OutputPrinter | null;
 
-  constructor(clock: Clock, logger: Logger) {
+  constructor(clock: Clock, logger: Logger, printer: OutputPrinter | null = null) {
+    this.printer = printer;
     this.#clock = clock;
     this.#logger = logger;
   }
@@ -48,11 +52,17 @@ export class TaskLogs {
 
   close(): void {
     this.#logStore?.close();
+    this.printer?.flush();
   }
 
   /** PERF: most attempts run handlers that write nothing, so this must be cheap. */
   begin(assignment: Assignment): AttemptOutput {
-    const output = new AttemptOutput(assignment, this.#logStore);
+    const output = new AttemptOutput(assignment, this.#logStore, this.#clock);
+    if (this.printer !== null) {
+      // An adopted container's output is read again from its beginning.
+      const earlier = this.#logStore?.find(assignment.taskId, assignment.epoch);
+      output.copyTo(this.printer.open(assignment, earlier?.total ?? 0));
+    }
     this.#running.set(assignment.epoch, output);
     return output;
   }
@@ -84,13 +94,14 @@ export class TaskLogs {
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */
-  async read({ taskId, epoch, from, waitMs }: LogRequest): Promise<LogResponse> {
+  async read({ taskId, epoch, from, waitMs, since }: LogRequest): Promise<LogResponse> {
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch)?.output;
-    if (output !== undefined) return output.read(from, waitMs, this.#clock);
+    if (output !== undefined) return output.read(from, waitMs, this.#clock, since);
     const log = this.#logStore?.find(taskId, epoch) ?? null;
     if (log === null) return null;
-    return log.read(from).then(
-      (chunk) => toLogResponse(chunk, (to) => to >= log.total),
+    const sinceOffset = since === undefined ? null : await log.findSince(since);
+    return log.read(Math.max(sinceOffset ?? 0, from < 0 ? log.total + from : from)).then(
+      (chunk) => toLogResponse(chunk, (to) => to >= log.total, sinceOffset),
       () => null,
     );
   }

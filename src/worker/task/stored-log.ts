@@ -1,11 +1,14 @@
 import { closeSync, openSync, rmSync, statSync, writeSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
+import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/output-times.js';
+import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
 const POSITION_BYTES = 8;
+const MARK_BYTES = 16;
 /** The unit in which common file systems give space to a file. */
 const BLOCK_BYTES = 4096;
 
@@ -13,13 +16,18 @@ const BLOCK_BYTES = 4096;
 const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
 const segmentsPath = (path: string): string => `${path}.segments`;
+/**
+ * When its lines arrived: an offset and a time for each mark, as big-endian doubles. A log that a
+ * worker of 0.6.0 has written lacks this file.
+ */
+const timesPath = (path: string): string => `${path}.times`;
 
-/** A stretch of a log, in two files. */
+/** A stretch of a log, in three files. */
 interface LogPart {
   /** The position of its first byte in the whole output. */
   readonly from: number;
   length: number;
-  /** The disk space of both files. */
+  /** The disk space of its files. */
   bytes: number;
 }
 
@@ -45,8 +53,11 @@ export class StoredLog implements OutputStore {
   /** Oldest first. */
   readonly #parts: LogPart[] = [];
   /** The files of the last part. If null, the next write begins a new part. */
-  #files: { readonly data: number; readonly segments: number } | null = null;
+  #files: { readonly data: number; readonly segments: number; readonly times: number } | null =
+    null;
   #stream: OutputStream = 'stdout';
+  /** The time of the last mark in the last part. */
+  #time: WallTime | null = null;
   #hasFailed = false;
 
   constructor(path: string, space: LogSpace) {
@@ -56,8 +67,9 @@ export class StoredLog implements OutputStore {
 
   /** Adds a part whose files exist, after the parts before it. Returns its disk space. */
   addPart(from: number, length: number): number {
-    const segments = statSync(segmentsPath(this.#pathOf({ from })), { throwIfNoEntry: false });
-    const bytes = length + (segments?.size ?? 0);
+    let bytes = length;
+    for (const toPath of [segmentsPath, timesPath])
+      bytes += statSync(toPath(this.#pathOf({ from })), { throwIfNoEntry: false })?.size ?? 0;
     this.#parts.push({ from, length, bytes });
     this.total = from + length;
     this.bytes += bytes;
@@ -74,28 +86,36 @@ export class StoredLog implements OutputStore {
     return rest;
   }
 
-  append(stream: OutputStream, chunk: Uint8Array): void {
+  append(stream: OutputStream, chunk: Uint8Array, time: WallTime | null = null): void {
     if (chunk.length === 0 || this.#hasFailed) return;
-    if (this.#space.reserve(chunk.length + POSITION_BYTES)) this.#write(stream, chunk);
+    if ((this.#parts.at(-1)?.length ?? 0) >= this.#space.maxPartBytes) this.end();
+    const bytes = chunk.length + POSITION_BYTES + (time === this.#time ? 0 : MARK_BYTES);
+    if (this.#space.reserve(bytes)) this.#write(stream, chunk, time, bytes);
     else this.end();
     this.total += chunk.length;
   }
 
-  #write(stream: OutputStream, chunk: Uint8Array): void {
-    if ((this.#parts.at(-1)?.length ?? 0) >= this.#space.maxPartBytes) this.end();
+  #write(stream: OutputStream, chunk: Uint8Array, time: WallTime | null, bytes: number): void {
     if (this.#files === null) {
       this.#parts.push({ from: this.total, length: 0, bytes: 0 });
       this.#stream = 'stdout';
     }
     const part = this.#parts.at(-1) as LogPart;
-    part.bytes += chunk.length + POSITION_BYTES;
-    this.bytes += chunk.length + POSITION_BYTES;
+    part.bytes += bytes;
+    this.bytes += bytes;
     try {
       // Only the user of the worker may read the output of programs.
       this.#files ??= {
         data: openSync(dataPath(this.#pathOf(part)), 'w', 0o600),
         segments: openSync(segmentsPath(this.#pathOf(part)), 'w', 0o600),
+        times: openSync(timesPath(this.#pathOf(part)), 'w', 0o600),
       };
+      if (time !== null && time !== this.#time) {
+        const mark = Buffer.allocUnsafe(MARK_BYTES);
+        mark.writeDoubleBE(time, mark.writeDoubleBE(part.length));
+        writeAll(this.#files.times, mark);
+        this.#time = time;
+      }
       if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
         position.writeBigUInt64BE(BigInt(part.length));
@@ -118,7 +138,7 @@ export class StoredLog implements OutputStore {
     this.bytes -= part.bytes;
     // The data file last: if the process crashes in between, the next one finds the part by it.
     try {
-      for (const toPath of [segmentsPath, dataPath])
+      for (const toPath of [timesPath, segmentsPath, dataPath])
         rmSync(toPath(this.#pathOf(part)), { force: true });
     } catch (error) {
       this.#space.onError('deleted', error as Error);
@@ -133,7 +153,8 @@ export class StoredLog implements OutputStore {
   async read(position: number): Promise<OutputChunk> {
     const from = position < 0 ? Math.max(0, this.total + position) : position;
     const part = this.#parts.find((each) => from < each.from + each.length);
-    if (part === undefined) return { from: this.total, bytes: Buffer.alloc(0), segments: [] };
+    if (part === undefined)
+      return { from: this.total, bytes: Buffer.alloc(0), segments: [], marks: [] };
     try {
       const chunk = await readPart(this.#pathOf(part), Math.max(0, from - part.from), part.length);
       return { ...chunk, from: part.from + chunk.from };
@@ -144,10 +165,24 @@ export class StoredLog implements OutputStore {
     }
   }
 
+  async findSince(since: WallTime): Promise<number | null> {
+    // The lengths are copied, because the last part may grow during the search.
+    for (const { from, length } of this.#parts.map((part) => ({ ...part })).reverse()) {
+      const offset = await withMarks(this.#pathOf({ from }), async (file) => {
+        const older = await countMarks(file, ({ time }) => time < since);
+        if (older === 0) return null;
+        const [first] = await readMarks(file, older, 1);
+        return Math.min(length, first?.offset ?? length);
+      });
+      if (offset !== null) return from + offset;
+    }
+    return null;
+  }
+
   end(): void {
     const files = this.#files;
-    this.#files = null;
-    if (files !== null) for (const file of [files.data, files.segments]) closeSync(file);
+    this.#files = this.#time = null;
+    if (files !== null) for (const file of Object.values(files)) closeSync(file);
   }
 
   #pathOf({ from }: Pick<LogPart, 'from'>): string {
@@ -166,13 +201,22 @@ async function readPart(path: string, begin: number, length: number): Promise<Ou
     const segments = await open(segmentsPath(path));
     try {
       const switches = await readSwitches(segments, begin);
-      const cut = switches.next[MAX_SWITCHES - 1] ?? Number.POSITIVE_INFINITY;
+      const marks =
+        (await withMarks(path, async (file) => {
+          const before = await countMarks(file, ({ offset }) => offset <= begin);
+          return readMarks(file, Math.max(0, before - 1), MAX_TIME_MARKS);
+        })) ?? [];
+      const cut = Math.min(
+        switches.next[MAX_SWITCHES - 1] ?? length,
+        marks[MAX_TIME_MARKS - 1]?.offset ?? length,
+      );
       const bytes = Buffer.alloc(Math.min(length, begin + PAGE_BYTES, cut) - begin);
       const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
       return {
         from: begin,
         bytes: bytes.subarray(0, bytesRead),
         segments: toSegments(begin, begin + bytesRead, switches),
+        marks: sliceMarks(marks, begin, begin + bytesRead),
       };
     } finally {
       await segments.close();
@@ -180,6 +224,43 @@ async function readPart(path: string, begin: number, length: number): Promise<Ou
   } finally {
     await data.close();
   }
+}
+
+/** Resolves with null if the part has no times, or if they cannot be read. */
+async function withMarks<Value>(
+  path: string,
+  use: (file: FileHandle) => Promise<Value>,
+): Promise<Value | null> {
+  try {
+    const file = await open(timesPath(path));
+    return await use(file).finally(() => file.close());
+  } catch {
+    return null;
+  }
+}
+
+/** The number of marks at the beginning of the file for which `isBefore` is true. */
+async function countMarks(
+  file: FileHandle,
+  isBefore: (mark: TimeMark) => boolean,
+): Promise<number> {
+  let [low, high] = [0, Math.floor((await file.stat()).size / MARK_BYTES)];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    const [mark] = await readMarks(file, middle, 1);
+    if (mark !== undefined && isBefore(mark)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+async function readMarks(file: FileHandle, index: number, count: number): Promise<TimeMark[]> {
+  const buffer = Buffer.alloc(count * MARK_BYTES);
+  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * MARK_BYTES);
+  return Array.from({ length: Math.floor(bytesRead / MARK_BYTES) }, (_, at) => ({
+    offset: buffer.readDoubleBE(at * MARK_BYTES),
+    time: buffer.readDoubleBE(at * MARK_BYTES + MARK_BYTES / 2),
+  }));
 }
 
 interface Switches {

@@ -55,7 +55,7 @@ const log = (
   sim: VirtualCluster,
   manager: VirtualManager,
   id: string,
-  query: Partial<LogOffset> & { wait?: number; consistency?: 'stale' } = {},
+  query: Partial<LogOffset> & { since?: number; wait?: number; consistency?: 'stale' } = {},
 ): Promise<LogPage> => sim.wait(sim.call(manager, 'getLog', { params: { id }, query }));
 const program = { run: { type: 'exec' as const, argv: ['make'] } };
 const ended = (taskId: string, epoch: number, state: string, result: object): unknown => ({
@@ -295,3 +295,27 @@ t.test(
     );
   },
 );
+
+for (const version of [3, 4])
+  t.test(`the times of the stored output at cluster version ${version}`, async (t) => {
+    const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+    const { leader } = sim;
+    const { state } = leader.replica;
+    state.version = { ...state.version, number: version };
+    const { session, begin } = await started(sim, 'a');
+    const result = { exitCode: 0, output: 'one\ntwo\n', outputOffset: 100 };
+    const outputTimes = [0, 5000, 4, 20];
+    const item = ended('a', await begin(), 'succeeded', { ...result, outputTimes });
+    await sim.wait(sim.report(leader, 'n1', session, [item]));
+    const { result: stored } = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
+    t.same(stored?.outputTimes, version === 4 ? outputTimes : undefined);
+    const page = await log(sim, leader, 'a', { since: 5001 });
+    if (version === 3) t.match(page, { from: 100, output: 'one\ntwo\n' }, 'nothing is left out');
+    else {
+      t.match(page, { from: 104, sinceOffset: 104, output: 'two\n', outputTimes: [0, 5020] });
+      t.equal(page.missing, null, 'the node is not needed');
+      const all = await log(sim, leader, 'a', { since: 5000 });
+      t.same([all.from, all.sinceOffset], [100, undefined], 'lost lines may have been new enough');
+    }
+    t.match(await log(sim, leader, 'a', { since: 2 ** 44 }), { output: '', next: null });
+  });

@@ -153,7 +153,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   const ring = new OutputRing(16);
   const text = (): string => ring.output().bytes.toString();
   const write = (content: string): void => ring.write('stdout', Buffer.from(content));
-  t.same(ring.output(), { from: 0, bytes: Buffer.alloc(0), segments: [] });
+  t.same(ring.output(), { from: 0, bytes: Buffer.alloc(0), segments: [], marks: [] });
   write('0123456789');
   write('');
   t.same([text(), ring.output().from], ['0123456789', 0]);

@@ -110,7 +110,7 @@ t.test(
       status[stream] += line;
       long.write(stream, Buffer.from(line));
     }
-    t.equal(readdirSync(directory).length, 2);
+    t.equal(readdirSync(directory).length, 3);
     t.same(await readAll(read(2)), {
       out: status.stdout,
       err: status.stderr,
@@ -240,7 +240,7 @@ t.test('output that the cluster may not have survives the worker, within limits'
   later.close();
   for (let epoch = 5; epoch < 1010; epoch++) begin(epoch);
   for (let epoch = 2; epoch < 1010; epoch++) logs.end(assignment(epoch), false);
-  t.equal(readdirSync(directory).length, 2 * 1000);
+  t.equal(readdirSync(directory).length, 3 * 1000);
   await clock.advance(25 * HOUR);
   t.same(readdirSync(directory), []);
 });

@@ -15,6 +15,7 @@ const outputBytes = ({ tail }: AttemptLog): number =>
     ? 0
     : Buffer.byteLength(tail.output) +
       tail.outputSegments.length +
+      (tail.outputTimes?.length ?? 0) +
       (tail.outputBase64?.length ?? 0);
 
 /**

@@ -1,5 +1,7 @@
 import { decodeOutput, type EncodedOutput, skipOutput } from '../../../client/output.js';
 import { findTask } from '../../../cluster/queries/views.js';
+import { toWallTime } from '../../../model/dates.js';
+import { decodeTimes, findSince } from '../../../model/output-times.js';
 import { taskId } from '../../../model/ids.js';
 import {
   type Attempt,
@@ -33,11 +35,17 @@ interface Chunk {
   readonly from: number;
   readonly to: number | null;
   readonly missing: string | null;
+  /** The bytes before this position were left out, because they are older than `since`. */
+  readonly sinceOffset?: number | undefined;
 }
+
+/** A call of a reader, who may want only the lines from the time `since` on. */
+type ReadContext = CallContext & { readonly since?: number | undefined };
 
 /** An attempt whose output can be read. `log` is what the state has kept of it, if anything. */
 type Source = Pick<Attempt, 'attempt' | 'epoch' | 'nodeId' | 'outcome' | 'startedAt'> & {
   readonly log?: AttemptLog;
+  readonly finishedAt?: Attempt['finishedAt'];
 };
 
 const getLogs = ({ replica }: HandlersOptions, { id, status }: Task): readonly AttemptLog[] =>
@@ -114,7 +122,7 @@ export function logHandlers(options: HandlersOptions) {
     id: string,
     first: LogOffset,
     waitMs: number,
-    context: CallContext,
+    context: ReadContext,
   ): Promise<LogPage> => {
     const deadline = clock.nowMs() + waitMs;
     const remainingMs = (): number =>
@@ -174,11 +182,14 @@ export function logHandlers(options: HandlersOptions) {
       readers += 1;
       try {
         await untilConsistent(replica, query.consistency);
-        const { epoch, from = 0 } = query;
+        const { since, from = 0 } = query;
+        const epoch = query.epoch ?? (since !== undefined && from === 0 ? 0 : undefined);
+        const { forwarded, signal, caller = null } = context;
+        const reader = { forwarded, signal, caller, since };
         const waitMs = requireDuration('wait', query.wait);
-        if (epoch !== undefined) return await read(id, { epoch, from }, waitMs, context);
+        if (epoch !== undefined) return await read(id, { epoch, from }, waitMs, reader);
         const task = await loadTask(id, { epoch: 0, from: 0 }, context);
-        return await read(id, await findStart(options, task, from, context), waitMs, context);
+        return await read(id, await findStart(options, task, from, context), waitMs, reader);
       } finally {
         readers -= 1;
       }
@@ -189,7 +200,7 @@ export function logHandlers(options: HandlersOptions) {
 const toPage = (
   task: Task,
   attempt: Source | null,
-  { written, from, missing }: Chunk,
+  { written, from, missing, sinceOffset }: Chunk,
   next: LogOffset | null,
 ): LogPage => ({
   state: task.status.state,
@@ -197,6 +208,7 @@ const toPage = (
   epoch: attempt?.epoch ?? 0,
   nodeId: attempt?.nodeId ?? null,
   from,
+  ...(sinceOffset !== undefined && { sinceOffset }),
   ...written,
   missing,
   next,
@@ -208,11 +220,26 @@ async function readChunk(
   attempt: Source,
   position: number,
   waitMs: number,
-  context: CallContext,
+  context: ReadContext,
 ): Promise<Chunk> {
   const { outcome, nodeId, startedAt } = attempt;
+  const { since } = context;
   const result = findResult(task, attempt);
   const from = result !== null && position < 0 ? Math.max(0, endOf(result) + position) : position;
+  if (since !== undefined && result !== null) {
+    const offset = findSince(decodeTimes(result.outputTimes), since, decodeOutput(result).length);
+    if (offset !== null) {
+      const sinceOffset = result.outputOffset + offset;
+      return { ...readStoredTail(result, Math.max(from, sinceOffset), null), sinceOffset };
+    }
+  }
+  // The node of an attempt that ended before `since` is not needed, and may be gone by now.
+  if (
+    since !== undefined &&
+    result?.outputTimes === undefined &&
+    endedBefore(options, attempt, since)
+  )
+    return { written: NO_OUTPUT, from: 0, to: null, missing: null };
   const dropped = from === 0 && attempt.log === getLogs(options, task)[0] && attempt.log?.index;
   const gap = dropped ? `the output of ${dropped} earlier runs was dropped` : null;
   if (result !== null && from >= result.outputOffset) return readStoredTail(result, from, gap);
@@ -236,7 +263,7 @@ async function readChunk(
     return { ...empty, to: outcome !== null && isLost ? null : start, missing };
   }
   if (response !== null && response.to > response.from) {
-    const { from: offset, to, finished, ...written } = response;
+    const { from: offset, to, finished, sinceOffset, ...written } = response;
     // The worker's stored log may be truncated, and end before the output in the result does.
     const hasMore = !finished || (result !== null && to < endOf(result));
     return {
@@ -244,6 +271,7 @@ async function readChunk(
       from: offset,
       to: hasMore ? to : null,
       missing: context.forwarded ? null : gap,
+      sinceOffset,
     };
   }
   if (result !== null) return readStoredTail(result, from, null);
@@ -255,6 +283,24 @@ async function readChunk(
     };
   return { ...empty, to: outcome !== null || response?.finished === true ? null : start };
 }
+
+const endedBefore = (
+  { replica }: HandlersOptions,
+  { finishedAt }: Source,
+  since: number,
+): boolean => finishedAt != null && toWallTime(replica.state.clockSegments, finishedAt) < since;
+
+const pickOutput = ({
+  output,
+  outputSegments,
+  outputBase64,
+  outputTimes,
+}: EncodedOutput): EncodedOutput => ({
+  output,
+  outputSegments,
+  outputBase64,
+  ...(outputTimes && { outputTimes }),
+});
 
 /** The output that the state has of this attempt, or null. */
 function findResult(task: Task, { epoch, log }: Source): OutputTail | null {
@@ -269,14 +315,11 @@ function findResult(task: Task, { epoch, log }: Source): OutputTail | null {
     : null;
 }
 
-function readStoredTail(
-  { outputOffset, output, outputSegments, outputBase64 }: OutputTail,
-  from: number,
-  missing: string | null,
-): Chunk {
+function readStoredTail(tail: OutputTail, from: number, missing: string | null): Chunk {
+  const { outputOffset } = tail;
   const skipped = Math.max(0, from - outputOffset);
   return {
-    written: skipOutput({ output, outputSegments, outputBase64 }, skipped),
+    written: skipOutput(pickOutput(tail), skipped),
     from: outputOffset + skipped,
     to: null,
     missing,
@@ -290,13 +333,14 @@ async function fetchOutput(
   { nodeId, epoch }: Source,
   from: number,
   waitMs: number,
-  { forwarded, caller, signal }: CallContext,
+  { forwarded, caller, signal, since }: ReadContext,
 ): Promise<LogResponse | NoResponse> {
   const deadline = clock.nowMs() + waitMs;
+  const filter = since === undefined ? null : { since };
   const ownerToken = replica.state.access.nodeOwners.get(nodeId)?.token.id;
   const response = await workerRequests.log(
     nodeId,
-    { taskId: id, epoch, from, waitMs },
+    { taskId: id, epoch, from, waitMs, ...filter },
     signal,
     ownerToken,
   );
@@ -306,7 +350,7 @@ async function fetchOutput(
     const leftMs = Math.max(0, Math.floor(deadline - clock.nowMs()));
     const input = {
       params: { id },
-      query: { epoch, from, wait: leftMs, consistency: 'stale' as const },
+      query: { epoch, from, ...filter, wait: leftMs, consistency: 'stale' as const },
       body: null,
     };
     const limits = {
@@ -317,11 +361,12 @@ async function fetchOutput(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.response.missing !== null) continue;
-    const { from: start, next, output, outputSegments, outputBase64 } = result.response;
+    const { from: start, next, sinceOffset } = result.response;
     if (result.response.epoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
-    const written = { output, outputSegments, outputBase64 };
+    const written = pickOutput(result.response);
     return {
       ...written,
+      ...(sinceOffset !== undefined && { sinceOffset }),
       from: start,
       to: start + decodeOutput(written).length,
       finished: next?.epoch !== epoch,

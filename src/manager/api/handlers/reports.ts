@@ -73,6 +73,8 @@ export function splitReport(
         (typeof result.payload === 'string'
           ? measureJson(result.payload, 0)
           : recordBytes(result.payload));
+      if (result.outputTimes !== undefined)
+        bytes += measureJson(result.outputTimes, MAX_JSON_DEPTH);
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES)
@@ -102,6 +104,8 @@ type ReportedResult = NonNullable<Exclude<PreparedItem, { state: 'running' }>['r
 function withoutValue(reported: ReportedResult): AttemptResult {
   const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);
   result.value = null;
+  const { outputTimes } = reported;
+  if (outputTimes !== undefined) Object.assign(result, { outputTimes });
   if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
     result.errors = result.errors.map(({ frames: _, members: _m, ...rest }) => rest);
   return result;

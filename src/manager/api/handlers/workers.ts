@@ -56,19 +56,23 @@ const withoutDetails = (result: AttemptResult): AttemptResult =>
     ? result
     : { ...result, errors: result.errors.map(({ details: _, ...error }) => error) };
 
+const withoutTimes = ({ outputTimes: _, ...result }: AttemptResult): AttemptResult => result;
+
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const { maxTaskBytes } = config.limits;
   const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
-  const allowedResult = (result: AttemptResult): AttemptResult =>
-    resetGatedFields(
+  const allowedResult = (reported: AttemptResult): AttemptResult => {
+    const result = hasRule(replica.state, 'outputTimes') ? reported : withoutTimes(reported);
+    return resetGatedFields(
       NO_RESULT,
       hasRule(replica.state, 'errorDetails') ? result : withoutDetails(result),
       versions.results,
       replica.state.version.number,
     );
+  };
   return implement({
     registerNode: async ({ body }, { caller }) => {
       requireOwnNode(caller, body.id);

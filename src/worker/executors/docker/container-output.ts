@@ -82,7 +82,8 @@ export class ContainerOutput {
     if (this.#isAtGap) return;
     this.#isAtGap = true;
     const notice = `\n[quorate: output may be missing or repeated here: ${reason}]\n`;
-    this.#output.write('stderr', Buffer.from(notice));
+    // The lines that fill the gap have earlier times than now, and the times must stay in order.
+    this.#output.write('stderr', Buffer.from(notice), this.#copiedUntil || undefined);
   }
 
   close(): void {
@@ -229,6 +230,6 @@ export class ContainerOutput {
     this.#copiedBytes[stream] += bytes.length;
     this.#copiedUntil = writtenAt;
     this.#isAtGap = false;
-    this.#output.write(stream, bytes);
+    this.#output.write(stream, bytes, Number.isNaN(writtenAt) ? undefined : writtenAt);
   }
 }

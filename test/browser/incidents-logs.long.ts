@@ -1,0 +1,119 @@
+/**
+ * Two incidents: an error occurred at a known time, and a service leaks memory. An operator must find
+ * each cause in three clicks from the overview, and in two commands after `quorate status`.
+ * The pictures are saved in .out/screenshots.
+ */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Locator, Page } from 'playwright-core';
+import t from '../exact-tap.js';
+import { TestCluster, temporary, waitFor } from '../e2e/cluster.js';
+import { packageRoot } from '../package-root.js';
+import { openBrowser, openPage } from './browser.js';
+
+t.setTimeout(600_000);
+
+const ERROR = 'error: the pool of database connections is exhausted';
+const section = (page: Page, name: string): Locator =>
+  page.getByRole('region', { name, exact: true });
+const takePicture = (page: Page, name: string): Promise<unknown> =>
+  page.screenshot({ path: join(packageRoot(), `.out/screenshots/incident-${name}.png`) });
+
+t.test('incidents', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    plainText: 'the browser does not know the certificate authority',
+  });
+  const { client } = cluster;
+  const directory = temporary(t);
+  const until = (name: string) => `until [ -e ${directory}/${name} ]; do sleep 0.1; done`;
+  const give = (name: string) => writeFileSync(join(directory, name), '');
+  const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
+  page.setDefaultTimeout(90_000);
+  /** Begins at the overview, and makes these clicks. */
+  const click = async (...targets: Locator[]): Promise<void> => {
+    await page.goto(cluster.local.addresses[0] as string);
+    for (const target of targets) await target.click();
+  };
+  const link = (name: string | RegExp): Locator => page.getByRole('link', { name, exact: true });
+  const run = async (...args: string[]): Promise<string> => (await cluster.cli(...args)).stdout;
+
+  await t.test('an error occurred at a known time', async (t) => {
+    // The error is far from both ends of the log, and no longer in the worker's memory.
+    const requests = (name: string) => `seq -f 'GET /${name}/%g 200' 9000`;
+    const script = `${requests('cart')}; ${until('error')}; echo '${ERROR}' >&2; ${until('more')}; ${requests('orders')}; ${until('last')}; echo the last line; exec sleep 3600`;
+    await client.apply({ services: { shop: { command: ['/bin/sh', '-c', script] } } });
+    const { id } = await waitFor('an instance', async () => {
+      const { instances } = await client.services.get('shop');
+      return instances[0];
+    });
+    const timeOf = (text: string): Promise<number> =>
+      waitFor(text, async () => {
+        for await (const { bytes, time } of client.logs(id, { last: 100, timestamps: true }))
+          if (bytes.includes(text)) return time;
+        return null;
+      });
+    const knownTime = Math.ceil(((await timeOf('/cart/9000')) + 1) / 1000) * 1000;
+    await waitFor('the next second', () => Date.now() >= knownTime);
+    give('error');
+    const errorAt = new Date(await timeOf(ERROR)).toISOString();
+    give('more');
+    await timeOf('/orders/9000');
+
+    t.match(await run('status'), /^cluster/);
+    t.match(await run('services'), /^shop /m);
+    const since = new Date(knownTime).toISOString();
+    const printed = await run('services', 'logs', 'shop', '--since', since, '--timestamps');
+    t.equal(printed.split('\n')[0], `${id} | ${errorAt} ${ERROR}`);
+
+    await click(link('Services'), link('shop'), link(`Logs of ${id}`));
+    const output = section(page, 'Output');
+    const lines = output.locator('.log-line');
+    await output.getByText('These are the last 2,000 of 18,001 lines').waitFor();
+    give('last');
+    await output.getByText('the last line').waitFor();
+    // The field leaves out seconds that are zero.
+    await output.getByLabel('Since').fill(since.slice(0, 19).replace(/:00$/, ''));
+    await output.getByText('These are the first 2,000 lines since that time').waitFor();
+    t.equal(await lines.first().textContent(), errorAt.slice(0, -1).replace('T', ' ') + ERROR);
+    await takePicture(page, 'known-time');
+
+    await output.getByLabel('Since').fill('');
+    await output.getByLabel('Search').fill('DATABASE');
+    await output.getByText('1 line matches.').waitFor();
+    t.equal(await output.locator('mark').textContent(), 'database');
+    await output.getByRole('button', { name: 'Fill window' }).click();
+    t.match(await page.getByRole('dialog').boundingBox(), { x: 0, y: 0, ...page.viewportSize() });
+    await takePicture(page, 'search');
+    await lines.first().getByRole('button').click();
+    await output.getByText('These are the lines around that time').waitFor();
+    t.equal(await output.getByLabel('Search').inputValue(), '');
+    await output.getByText(ERROR).waitFor();
+    await takePicture(page, 'context');
+    await page.keyboard.press('Escape');
+    await page.getByRole('dialog').waitFor({ state: 'detached' });
+
+    const download = async (): Promise<string> => {
+      const begun = page.waitForEvent('download');
+      await output.getByRole('button', { name: 'Download' }).click();
+      return readFileSync(await (await begun).path(), 'utf8');
+    };
+    t.match(await download(), new RegExp(`Z GET /cart/9000 200\n${errorAt} ${ERROR}\n`));
+    await output.getByRole('button', { name: 'Times' }).click();
+    t.equal(await output.locator('time').count(), 0);
+    const chunks: Buffer[] = [];
+    for await (const { bytes } of client.logs(id)) chunks.push(bytes);
+    t.ok((await download()) === Buffer.concat(chunks).toString(), 'the file has the exact bytes');
+    await output.getByRole('button', { name: 'Times' }).click();
+    await page.setViewportSize({ width: 320, height: 700 });
+    await output.scrollIntoViewIfNeeded();
+    t.equal(await page.evaluate('document.documentElement.scrollWidth'), 320);
+    await takePicture(page, 'narrow');
+    await page.setViewportSize({ width: 1200, height: 900 });
+  });
+
+  t.same(wrong, []);
+});

@@ -1,7 +1,8 @@
 # Traefik serves the `route` of every service over HTTPS, with a certificate from Let's Encrypt.
 # The guide is docs/guides/load-balancing.md.
 #
-#   Variables  QUORATE_MANAGERS and ACME_EMAIL. Optional: ACME_SERVER and TRAEFIK_IMAGE.
+#   Variables  ACME_EMAIL. Optional: ACME_SERVER, TRAEFIK_IMAGE, and QUORATE_MANAGERS if Traefik
+#              must reach the managers at other addresses than the cluster lists.
 #   Secrets    TOKEN has the role `metrics`. CA is the output of `quorate ca --json`, or `none`.
 #   Worker     --allow container --allow-network host --allow-port 80 --allow-port 443
 #
@@ -18,7 +19,7 @@ services:
     ports: [{ name: web, static: 80 }, { name: websecure, static: 443 }]
     volumes: [{ name: certificates, target: /certificates }]
     env:
-      MANAGERS: ${QUORATE_MANAGERS:?list all managers, as in 10.0.0.1:7101,10.0.0.2:7101}
+      MANAGERS: ${QUORATE_MANAGERS:-${cluster.managers}}
       CLUSTER_CA: { secret: CA }
       DIRECTORY_URL: ${ACME_SERVER:-https://acme-v02.api.letsencrypt.org/directory}
     entrypoint: []

@@ -4,7 +4,7 @@ secrets: [DB_PASSWORD, DJANGO_KEY, PAYMENT_KEY, SUBMIT_TOKEN, WORKER_TOKEN]
 
 x-release: &release /srv/bookshop/${RELEASE}
 x-clients: &clients
-  QUORATE_MANAGERS: ${QUORATE_MANAGERS}
+  QUORATE_MANAGERS: ${cluster.managers}
   PGHOST: ${services.db.sql.host}
   PGDATABASE: postgres
   PGUSER: bookshop

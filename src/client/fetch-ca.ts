@@ -1,6 +1,7 @@
 import type { RequestResult } from '../protocol/transport.js';
 import { PROXY_HINT, QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
+import type { Redirect } from './pool.js';
 import { HttpTransport } from './transport.js';
 
 const TIMEOUT_MS = 5000;
@@ -23,8 +24,14 @@ export async function fetchCa(
   address: string,
   fingerprint: string,
   signal: AbortSignal = new AbortController().signal,
+  redirect?: Redirect,
 ): Promise<string> {
-  const result = await callUnverified(address, 'getCa', { timeoutMs: TIMEOUT_MS, signal });
+  const result = await callUnverified(
+    address,
+    'getCa',
+    { timeoutMs: TIMEOUT_MS, signal },
+    redirect,
+  );
   if (result.kind === 'unreachable')
     throw result.permanent === undefined
       ? new Error(result.reason)
@@ -58,9 +65,10 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   address: string,
   name: Name,
   limits: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+  redirect?: Redirect,
 ): Promise<RequestResult<Name>> {
   const transport = new HttpTransport(
-    { maxResponseBytes: MAX_BYTES, connectTimeout: TIMEOUT_MS },
+    { maxResponseBytes: MAX_BYTES, connectTimeout: TIMEOUT_MS, redirect },
     () => async () => ({ rejectUnauthorized: false }),
   );
   const result = await transport.call(

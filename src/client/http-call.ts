@@ -5,7 +5,10 @@ import { createTrust } from './trust.js';
 export type { HttpTransportOptions };
 
 const createTransport = (options: HttpTransportOptions): HttpTransport =>
-  new HttpTransport(options, (signal) => options.trust ?? createTrust(options.token, signal));
+  new HttpTransport(
+    options,
+    (signal) => options.trust ?? createTrust(options.token, signal, options.redirect),
+  );
 
 /** Creates a keep-alive HTTP/1.1 Transport. Idle connections do not keep the process running. */
 export function createHttpTransport(

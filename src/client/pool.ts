@@ -20,6 +20,11 @@ export interface TlsOptions {
 /** Called for each new connection, so certificates can change. Rejects an untrusted server. */
 export type Trust = (address: string) => Promise<TlsOptions>;
 
+/** Returns where to connect in place of this base URL, such as the local end of a tunnel. */
+export type Redirect = (
+  address: string,
+) => Promise<{ readonly host: string; readonly port: number }>;
+
 export interface PoolOptions {
   readonly connectTimeoutMs: number;
   /** If false, `connectTimeoutMs` includes the TLS handshake. */
@@ -27,6 +32,7 @@ export interface PoolOptions {
   readonly clock: Clock;
   readonly trust: Trust;
   readonly checkServer?: (address: string) => string | null;
+  readonly redirect?: Redirect | undefined;
 }
 
 /** Shorter than the managers' limit, so no request uses a connection that they are closing. */
@@ -165,13 +171,16 @@ export class ConnectionPool {
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
     const trusted = tls === null ? {} : ((await trust(this.url.origin)) as ConnectionOptions);
+    const { redirect } = this.#options;
+    const redirected = redirect && (await redirect(this.url.origin));
     if (this.#closed) throw new Error('closed');
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
+    const target = redirected ?? { host, port };
     // No TLS session is resumed: only a full handshake checks the certificate.
     const socket =
-      tls?.connect({ host, port, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
-      connect({ host, port });
+      tls?.connect({ ...target, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
+      connect(target);
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
     const limit = (ms: number) =>

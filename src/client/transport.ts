@@ -17,7 +17,7 @@ import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
 import { parseDurationOption } from './duration.js';
 import { toUnreachable, parseResponse, unreachable, rejected } from './response.js';
 import { LineQueue } from './lines.js';
-import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
+import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
 import { type NumberParser, toBigInt } from '../model/json-numbers.js';
 import { decodeToValues } from '../shared/payload.js';
@@ -49,6 +49,8 @@ export interface HttpTransportOptions {
   readonly decodePayloads?: (response: unknown, parseNumber: NumberParser) => void;
   /** For Quorate's own use: why a new connection to this base URL must not be used, or null. */
   readonly checkServer?: (address: string) => string | null;
+  /** For Quorate's own use: the host and port to connect to in place of a base URL. */
+  readonly redirect?: Redirect | undefined;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
 }

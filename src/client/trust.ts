@@ -3,7 +3,7 @@ import { parseCertificateSubject } from '../protocol/certificate-subject.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
 import { fetchCa } from './fetch-ca.js';
-import type { TlsOptions, Trust } from './pool.js';
+import type { Redirect, TlsOptions, Trust } from './pool.js';
 
 export type { TlsOptions, Trust };
 
@@ -24,7 +24,11 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
  * Without such a token, trusts the CAs of the system. `signal` ends the requests for that
  * certificate.
  */
-export function createTrust(token: string | undefined, signal?: AbortSignal): Trust {
+export function createTrust(
+  token: string | undefined,
+  signal?: AbortSignal,
+  redirect?: Redirect,
+): Trust {
   const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   if (fingerprint === null) return () => Promise.resolve({});
   let found: string | null = null;
@@ -32,7 +36,7 @@ export function createTrust(token: string | undefined, signal?: AbortSignal): Tr
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
     if (found === null) {
-      const request = pending.get(address) ?? fetchCa(address, fingerprint, signal);
+      const request = pending.get(address) ?? fetchCa(address, fingerprint, signal, redirect);
       pending.set(address, request);
       try {
         found = await request;

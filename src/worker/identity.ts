@@ -112,16 +112,35 @@ export async function openIdentity(
   throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
 }
 
+const listClusterPaths = (dataDir: string, managers: readonly string[]): string[] =>
+  [...managers]
+    .sort()
+    .map((address) =>
+      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
+    );
+
+/** Whether the worker of this name has joined these managers before, and has kept its certificate. */
+export function hasCertificate(
+  dataDir: string,
+  name: string,
+  managers: readonly string[],
+): boolean {
+  const directory = listClusterPaths(dataDir, managers).find((path) => existsSync(path));
+  if (directory === undefined) return false;
+  try {
+    const file = join(directory, name.replaceAll(':', '_'), KEYS);
+    return typeof JSON.parse(readFileSync(file, 'utf8')).certificate === 'string';
+  } catch {
+    return false;
+  }
+}
+
 /**
  * The directory is named after one manager, and links to it after the others. So a worker keeps
  * its identity, and with it its containers, when some of its managers are replaced.
  */
 function openClusterDirectory(dataDir: string, managers: readonly string[]): string {
-  const paths = [...managers]
-    .sort()
-    .map((address) =>
-      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
-    );
+  const paths = listClusterPaths(dataDir, managers);
   const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
   // Programs run as another user, who must pass the data directory to reach a volume.
   createOwnDirectory(dirname(directory), 0o711);

@@ -468,6 +468,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'Follow the [runbook](../operations/runbook.md#a-controller-fails), and report it',
   ],
   backupDamaged: ['startup', 'The backup is truncated or corrupted', 'Use another backup'],
+  clusterExists: [
+    'startup',
+    'The directory was prepared by `quorate init`, but a manager in `--initial-cluster` already belongs to a cluster',
+    'Let the manager rejoin that cluster: `quorate join HOST:PORT --data-dir DIR --token-file FILE`',
+  ],
   clusterRunning: [
     'startup',
     '`restore --take-over` or `recover` would replace a cluster that still has a quorum',

@@ -183,15 +183,11 @@ export async function prepareHttps(
   symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate'));
   const terminal = new Terminal(t, {
     npm_config_prefix: folder,
+    QUORATE_MANAGERS: addresses.map((address) => new URL(address).host).join(),
     QUORATE_TOKEN: credentials.token,
     ACME_SERVER: pebble.url,
   });
-  const [variables = '', ...commands] = TRAEFIK_SCRIPT.replace(
-    /10\.0\.0\.1\S+/,
-    addresses.map((address) => new URL(address).host).join(),
-  )
-    .trim()
-    .split('\n');
+  const [variables = '', ...commands] = TRAEFIK_SCRIPT.trim().split('\n');
   /** Runs lines of a shell after the guide's `export`. Rejects with the output if one fails. */
   const run = (...lines: string[]): Promise<string> => {
     const script = [variables, ...lines].join('\n').replaceAll("'", "'\\''");

@@ -57,8 +57,8 @@ export class Bed {
     const temporary = join(directory, 'tmp');
     const PATH = `${dirname(process.execPath)}:${process.env['PATH']}`;
     this.env = { PATH, HOME: this.home, TMPDIR: temporary, USER: 'root', LANG: 'C.UTF-8' };
-    for (const path of [temporary, join(this.home, '.ssh')])
-      mkdirSync(path, { recursive: true, mode: 0o700 });
+    mkdirSync(temporary);
+    mkdirSync(join(this.home, '.ssh'), { recursive: true, mode: 0o700 });
     // ssh ignores HOME, and looks for its configuration in the home that /etc/passwd names.
     const passwd = join(directory, 'passwd');
     const users = readFileSync('/etc/passwd', 'utf8');
@@ -124,18 +124,21 @@ export class Bed {
  * calls `work`. If this computer cannot run the bed, the file reports one skipped test.
  */
 export async function runInBed(work: (bed: Bed) => Promise<void>): Promise<void> {
+  // tap would end the first process after 30 s, while it waits for the second.
+  t.setTimeout(0);
   const { BED_DIRECTORY: directory, BED_CGROUP: cgroup } = process.env;
   if (directory === undefined || cgroup === undefined) return rerunInNamespaces();
   if (process.ppid !== 1 || readFileSync('/proc/net/route', 'utf8').trim().includes('\n'))
     throw new Error('BED_DIRECTORY is set, but this process is not in the namespaces of a bed');
   const bed = new Bed(directory, cgroup);
-  // Booting counts towards tap's limit for the whole file, which is 30 s by default.
-  t.setTimeout(0);
   try {
     await work(bed);
-  } finally {
-    await bed.close();
+  } catch (error) {
+    // Processes that the test has started would keep it running. They end with the namespaces.
+    console.error(error);
+    process.exit(1);
   }
+  await bed.close();
 }
 
 async function rerunInNamespaces(): Promise<void> {

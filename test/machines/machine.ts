@@ -131,6 +131,11 @@ export class Machine {
     return this.#init !== null;
   }
 
+  /** The pid of the machine's systemd, for `nsenter`. Null while the machine is off. */
+  get pid(): number | null {
+    return this.#init?.pid ?? null;
+  }
+
   /** Runs a script with `sh -e` as the machine's root, and returns its stdout. Rejects if it fails. */
   async run(script: string): Promise<string> {
     const { code, stdout, stderr } = await this.tryRun(script);

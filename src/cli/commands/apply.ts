@@ -60,6 +60,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;
   const options = { dryRun, prune, adopt, replace, source };
   await withClient(flags, async (client) => {
+    if (file.needsManagers) file.setManagers((await client.managers.list()).map(({ api }) => api));
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);
     });

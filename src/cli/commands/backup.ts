@@ -11,6 +11,7 @@ import {
   type ClusterFlags,
   createClusterCommand,
   replaceStoppedDefault,
+  openTunnel,
   resolveTarget,
   jsonOption,
   withClient,
@@ -122,7 +123,9 @@ async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8A
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   let rejection: QuorateError | null = null;
   await replaceStoppedDefault(flags);
-  const { managers, credentials } = resolveTarget(flags);
+  const target = resolveTarget(flags);
+  const { managers, credentials } = target;
+  await openTunnel(target, idleTimeoutMs);
   for (const address of managers) {
     const response = await retryThroughProxy(
       { clock: systemClock, random: systemRandom },

@@ -12,7 +12,7 @@ import { column, formatItems } from '../lib/table.js';
 import { type Contexts, readContexts, writeContexts } from '../lib/contexts.js';
 import { baseUrlFor, systemCaOption, tokenFileOption, readCredentials } from '../lib/token-file.js';
 import { findOtherManagers } from '../lib/other-managers.js';
-import { withSystemCa } from '../../protocol/token.js';
+import { parseToken, withSystemCa } from '../../protocol/token.js';
 
 interface Flags {
   readonly context?: string;
@@ -74,10 +74,21 @@ async function addContext(
     context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
     'context',
   );
-  const transport = createHttpTransport(credentials);
+  const timeoutMs = parseDurationFlag(requestTimeout, '--request-timeout');
+  // A login with another token must not lose the only way to these managers.
+  // Other clusters may have the same private addresses, so the token must be of the same cluster.
+  const tunnel = Object.values(before.contexts).find(
+    (each) =>
+      each.tunnel !== undefined &&
+      parseToken(each.token ?? '')?.cluster === parseToken(token ?? '')?.cluster &&
+      provided.every((address) => each.managers.includes(address)),
+  )?.tunnel;
+  const ssh = tunnel && new (await import('../lib/ssh-tunnel.js')).SshTunnel(tunnel);
+  await ssh?.open(timeoutMs, provided);
+  const transport = createHttpTransport({ ...credentials, redirect: ssh?.redirect });
   const client = new Client({
     managers: provided,
-    requestTimeout: parseDurationFlag(requestTimeout, '--request-timeout'),
+    requestTimeout: timeoutMs,
     transport,
   });
   try {
@@ -93,6 +104,7 @@ async function addContext(
       managers,
       token: credentials.token ?? null,
       ...(aliases.length > 0 && { aliases }),
+      ...(tunnel && { tunnel }),
     };
     writeContexts({
       current: name,
@@ -132,17 +144,18 @@ export function removeContext(before: Contexts, name: string): void {
 }
 
 function list({ current, contexts }: Contexts, json: boolean): void {
-  const rows = Object.entries(contexts).map(([name, { managers, token }]) => ({
+  const rows = Object.entries(contexts).map(([name, { managers, token, tunnel }]) => ({
     context: name,
     current: name === current,
     managers,
     token: token !== null,
+    ...(tunnel && { tunnel }),
   }));
   const format = (): string =>
     formatItems(rows, [
       column('CONTEXT', (row) => row.context),
       column('CURRENT', (row) => (row.current ? 'yes' : '')),
-      column('MANAGERS', (row) => row.managers.join(',')),
+      column('MANAGERS', (row) => `${row.managers.join(',')}${row.tunnel ? ' (through SSH)' : ''}`),
     ]);
   const ifEmpty = 'no cluster is stored; add one with quorate login ADDRESS --token-file FILE';
   printList({ json }, rows, format, ifEmpty);

@@ -6,12 +6,20 @@ import { getSocketPath } from '../../client/unix-socket.js';
 import { UsageError } from '../lib/exit.js';
 import { updateContextManagers } from '../lib/contexts.js';
 import { createTokenFile } from '../lib/token-file.js';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  resolveTarget,
+  withClient,
+} from '../lib/command.js';
 import { printResult } from '../lib/output.js';
 import { packageRoot } from '../../shared/package.js';
 import { shellQuote } from '../../protocol/run-text.js';
 
 const CONFIGURATION = 'prometheus.yml';
+const TUNNEL_CONFIGURATION = 'prometheus-ssh.yml';
+/** Where the user's `ssh -D` listens, through which Prometheus reaches private addresses. */
+const SOCKS_ADDRESS = '127.0.0.1:7180';
 const TOKEN = 'quorate-token';
 const CA_FILE = 'quorate.pem';
 const RULES = 'quorate.rules.yml';
@@ -27,12 +35,24 @@ export const command = () =>
     )
     .action(async (directory: string, flags: ClusterFlags) => {
       const folder = resolve(directory);
-      const written = await withClient(flags, (client) => write(client, folder));
-      const text = `${written.join(', ')} written. Start it: prometheus --config.file=${shellQuote(join(folder, CONFIGURATION))}`;
+      const [machine] = Object.values(resolveTarget(flags).tunnel ?? {});
+      const hasTunnel = machine !== undefined;
+      const written = await withClient(flags, (client) => write(client, folder, hasTunnel));
+      const start = (file: string): string =>
+        `prometheus --config.file=${shellQuote(join(folder, file))}`;
+      const text = hasTunnel
+        ? [
+            `${written.join(', ')} written.`,
+            `The cluster's addresses are private. Copy the folder to a machine in that network, and start Prometheus there with ${CONFIGURATION}.`,
+            'To run Prometheus on this computer instead, keep these two commands running:',
+            `  ssh -N -D ${SOCKS_ADDRESS} ${shellQuote(machine)}`,
+            `  ${start(TUNNEL_CONFIGURATION)}`,
+          ].join('\n')
+        : `${written.join(', ')} written. Start it: ${start(CONFIGURATION)}`;
       printResult(flags, { directory: folder, files: written }, text);
     });
 
-async function write(client: Client, folder: string): Promise<string[]> {
+async function write(client: Client, folder: string, hasTunnel: boolean): Promise<string[]> {
   const managers = await client.managers.list();
   if (managers.some(({ api }) => getSocketPath(api) !== null))
     throw new UsageError('this agent opens no port that Prometheus could scrape: give it `listen`');
@@ -64,11 +84,20 @@ async function write(client: Client, folder: string): Promise<string[]> {
   // Write all trusted CAs, so that Prometheus keeps working after a CA rotation.
   if (hasTls) writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
-  writeFileSync(
-    path(CONFIGURATION),
-    configuration(addresses, { token: role !== null, tls: hasTls }),
-  );
-  return [CONFIGURATION, RULES, ...(role === null ? [] : [TOKEN]), ...(hasTls ? [CA_FILE] : [])];
+  const access = { token: role !== null, tls: hasTls };
+  writeFileSync(path(CONFIGURATION), configuration(addresses, access));
+  if (hasTunnel)
+    writeFileSync(
+      path(TUNNEL_CONFIGURATION),
+      configuration(addresses, access, `socks5://${SOCKS_ADDRESS}`),
+    );
+  return [
+    CONFIGURATION,
+    ...(hasTunnel ? [TUNNEL_CONFIGURATION] : []),
+    RULES,
+    ...(role === null ? [] : [TOKEN]),
+    ...(hasTls ? [CA_FILE] : []),
+  ];
 }
 
 /**
@@ -78,8 +107,11 @@ async function write(client: Client, folder: string): Promise<string[]> {
 export function configuration(
   managers: readonly string[],
   { token, tls }: { readonly token: boolean; readonly tls: boolean },
+  proxy?: string,
 ): string {
+  const proxyConfig = proxy === undefined ? [] : [`proxy_url: ${proxy}`];
   const authConfig = [
+    ...proxyConfig,
     ...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []),
     ...(tls ? [`tls_config: { ca_file: ${CA_FILE} }`] : []),
   ];
@@ -95,5 +127,5 @@ ${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/promet
 global: { scrape_interval: 15s, evaluation_interval: 15s }
 rule_files: [${RULES}]
 scrape_configs:
-${job('quorate', 'manager', authConfig)}${job('quorate-workers', 'worker', [])}`;
+${job('quorate', 'manager', authConfig)}${job('quorate-workers', 'worker', proxyConfig)}`;
 }

@@ -7,7 +7,7 @@ import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
-  START_HINT,
+  getUnreachableHint,
   withClient,
 } from '../lib/command.js';
 import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
@@ -41,8 +41,8 @@ export const command = (): Command =>
     'Ask every manager how it sees the cluster, and show the alerts. Exits 3 when none leads.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
-      const { managers: given, credentials } = resolveTarget(flags);
-      const direct = await queryManagers(client, given, credentials.token);
+      const target = resolveTarget(flags);
+      const direct = await queryManagers(client, target.managers, target.credentials.token);
       const forwarded = await queryLeader(client, direct);
       const statuses = oncePerManager(forwarded === null ? direct : [...direct, forwarded.status]);
       const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
@@ -66,7 +66,7 @@ export const command = (): Command =>
         printStderr(
           formatErrorMessage(
             'noLeader',
-            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${START_HINT}`,
+            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${await getUnreachableHint(target)}`,
           ),
         );
         throw new ExitError(EXIT.unreachable);

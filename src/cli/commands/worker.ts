@@ -2,6 +2,7 @@ import { isWindows } from '../../../system/platform.js';
 import { rejectOnWindows } from '../../worker/create-executors.js';
 import { getDefaultSlots, runsInProcesses } from '../../worker/create-handlers.js';
 import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
+import { getDefaultDataDir, hasCertificate } from '../../worker/identity.js';
 import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { isIP } from 'node:net';
@@ -249,15 +250,29 @@ function checkExecUser(user: string, flag: string): string {
   }
 }
 
+/**
+ * A worker needs its token only to get its first certificate, so the token's file may be gone by the
+ * next start. Returns the managers if the file is gone and the certificate is there, or else null.
+ */
+function findJoinedManagers(flags: Flags, node: string): string[] | null {
+  if (flags.tokenFile === undefined || existsSync(flags.tokenFile)) return null;
+  const flag = nameOf(flags, '--managers');
+  const managers = parseManagerAddresses(flags.managers, flag, (address) => `https://${address}`);
+  return hasCertificate(flags.dataDir ?? getDefaultDataDir(), node, managers) ? managers : null;
+}
+
 /** Checks the flags without starting anything. Throws UsageError. */
 function parseWorkerFlags(flags: Flags) {
   const { node: given = findOwnInstance()?.nodeId ?? hostname() } = flags;
   const node = parseId(given, nameOf(flags, '--node'));
-  const credentials = readCredentials(flags.tokenFile, flags);
-  const managers = parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {
-    const url = baseUrlFor(credentials)(address);
-    return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
-  });
+  const joined = findJoinedManagers(flags, node);
+  const credentials = joined === null ? readCredentials(flags.tokenFile, flags) : {};
+  const managers =
+    joined ??
+    parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {
+      const url = baseUrlFor(credentials)(address);
+      return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
+    });
   const remoteAddress = managers.find((address) => !isLoopback(address));
   // A worker runs what its manager sends, and over plain HTTP an attacker could send anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));

@@ -16,13 +16,15 @@ import {
 } from './config/agents.js';
 import { findPeers } from './config/local-peers.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { parseToken } from '../../protocol/token.js';
 import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
 import { ListCommand } from './list-command.js';
 import { printStderr, continueOnOutputError, printResult } from './output.js';
 import { resolveId } from './names.js';
 import { readDate } from './date.js';
 import { parseDurationFlag, parseManagerAddresses, parseId } from './parse.js';
-import { currentContext } from './contexts.js';
+import { currentContext, type Tunnel } from './contexts.js';
+import type { SshTunnel } from './ssh-tunnel.js';
 import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
 import { decodeToJson } from '../../shared/payload.js';
 
@@ -168,15 +170,59 @@ export const START_HINT =
 /** The user is notified after this many milliseconds without a leader. */
 const SILENT_MS = 3000;
 
+interface Target {
+  readonly managers: string[];
+  readonly credentials: Credentials;
+  /** The tunnel of the login, if the command uses it. */
+  readonly tunnel?: Tunnel;
+}
+
+let sharedTunnel: Promise<SshTunnel> | undefined;
+/** All clients of a command share the same `ssh` processes. */
+function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
+  sharedTunnel ??= import('./ssh-tunnel.js').then(({ SshTunnel }) => new SshTunnel(machines));
+  return sharedTunnel;
+}
+
+/**
+ * Returns the managers of a command, and how to reach them. If the login has a tunnel, that is used
+ * for the login's managers, even if a flag or a variable has named them or has given another token.
+ */
+export function resolveTarget(flags: ClusterFlags): Target {
+  const { managers, credentials } = resolveCredentials(flags);
+  const login = currentContext();
+  if (login?.tunnel === undefined) return { managers, credentials };
+  const { tunnel } = login;
+  // Another cluster may have the same private addresses.
+  const isSameCluster =
+    parseToken(credentials.token ?? '')?.cluster === parseToken(login.token ?? '')?.cluster;
+  if (!isSameCluster || !managers.every((address) => login.managers.includes(address)))
+    return { managers, credentials };
+  const redirect = async (address: string) => (await loadTunnel(tunnel)).redirect(address);
+  return { managers, credentials: { ...credentials, redirect }, tunnel };
+}
+
+/** Connects the tunnel of a target. Resolves with null if the target has no tunnel. */
+export async function openTunnel(
+  { managers, tunnel }: Target,
+  timeoutMs: number,
+): Promise<SshTunnel | null> {
+  if (tunnel === undefined) return null;
+  const loaded = await loadTunnel(tunnel);
+  await loaded.open(timeoutMs, managers);
+  return loaded;
+}
+
+/** What to tell a user whose command has reached no manager. */
+export const getUnreachableHint = async ({ tunnel }: Target): Promise<string> =>
+  tunnel === undefined ? START_HINT : (await loadTunnel(tunnel)).advice;
+
 /**
  * Returns the managers and the token of a command. Without a token in its flags or environment it
  * uses the one that `quorate login` has stored, or that of an agent of this user, but only for the
  * managers that this token belongs to.
  */
-export function resolveTarget({ managers, tokenFile }: ClusterFlags): {
-  readonly managers: string[];
-  readonly credentials: Credentials;
-} {
+function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
   const toTarget = (credentials: Credentials) => ({
     managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
     credentials,
@@ -225,10 +271,13 @@ export async function withClient<T>(
   const timeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
   await waitForAgent(flags.managers, DEFAULT_MANAGERS, timeoutMs);
   await replaceStoppedDefault(flags);
-  const { managers, credentials } = resolveTarget(flags);
-  const hint = isDirectory(flags.managers)
-    ? `Start the agent of ${flags.managers}, or the program that contains it`
-    : START_HINT;
+  const target = resolveTarget(flags);
+  const { managers, credentials } = target;
+  const tunnel = await openTunnel(target, timeoutMs);
+  const getHint = (): string =>
+    isDirectory(flags.managers)
+      ? `Start the agent of ${flags.managers}, or the program that contains it`
+      : (tunnel?.advice ?? START_HINT);
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,
@@ -243,7 +292,7 @@ export async function withClient<T>(
     const status = client.withoutLeader;
     if (status !== null)
       printStderr(
-        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${hint}`}`,
+        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${getHint()}`}`,
       );
   });
   try {
@@ -251,7 +300,7 @@ export async function withClient<T>(
   } catch (error) {
     // A cluster that responds, but lacks a leader, needs no second one.
     if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
-      error.message += ` ${hint}.`;
+      error.message += ` ${getHint()}.`;
     throw error;
   } finally {
     notice.cancel();

@@ -5,6 +5,9 @@ import { replaceFileSync } from '../../../storage/files.js';
 import { createAddressPolicy } from '../../client/learned-address.js';
 import { pinsCa } from '../../protocol/token.js';
 
+/** For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine. */
+export type Tunnel = { readonly [manager: string]: string };
+
 /** A cluster that `quorate login` has stored. */
 export interface Context {
   readonly managers: readonly string[];
@@ -12,6 +15,8 @@ export interface Context {
   readonly aliases?: readonly string[];
   /** null if the managers require no token. */
   readonly token: string | null;
+  /** Set if the managers can be reached only through SSH (ssh-tunnel.ts). */
+  readonly tunnel?: Tunnel;
 }
 
 export interface Contexts {

@@ -37,6 +37,7 @@ export class DashboardProxy {
   readonly #authorization: string | null;
   readonly #trust: Trust;
   readonly #checkServer: Credentials['checkServer'];
+  readonly #redirect: Credentials['redirect'];
   readonly #server: Server;
   /** The credential that a page must send. */
   #secret = randomString(systemRandom, KEY_LENGTH);
@@ -44,11 +45,12 @@ export class DashboardProxy {
   readonly #keys = new Map<string, 'reusable' | 'once'>();
   #managerIndex = 0;
 
-  constructor(managers: readonly string[], { token, checkServer }: Credentials) {
+  constructor(managers: readonly string[], { token, checkServer, redirect }: Credentials) {
+    this.#redirect = redirect;
     this.#checkServer = checkServer;
     this.#managers = managers;
     this.#authorization = token === undefined ? null : bearer(token);
-    this.#trust = createTrust(token);
+    this.#trust = createTrust(token, undefined, redirect);
     this.#server = createServer((request, reply) => {
       this.#serve(request, reply).catch((error: Error) =>
         sendError(reply, 'internal', error.message),
@@ -156,15 +158,20 @@ export class DashboardProxy {
     );
     if (authorization !== null) headers['authorization'] = authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
-    let tls: object;
+    let connection: object;
     try {
-      tls = secure ? await this.#trust(target.origin) : {};
+      connection = secure ? await this.#trust(target.origin) : {};
+      const redirected = await this.#redirect?.(target.origin);
+      if (redirected !== undefined) {
+        connection = { ...connection, hostname: redirected.host, port: redirected.port };
+        headers['host'] = target.host;
+      }
     } catch (error) {
       return { sent: false, reason: (error as Error).message };
     }
     return new Promise((resolve) => {
       const sent = (secure ? secureRequest : plainRequest)(target, {
-        ...tls,
+        ...connection,
         ...toRequestOptions(path),
         method: request.method,
         path: request.url,

@@ -85,7 +85,8 @@ export function toExitCode(error: unknown): number {
 }
 
 /** The error codes after which a manager must not be restarted unchanged. */
-const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode>([
+const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode | 'clusterExists'>([
+  'clusterExists',
   'managerRemoved',
   'staleTimeline',
   'diskRolledBack',
@@ -99,6 +100,7 @@ const OWN_CODES = [
   'invalidHandlers',
   'devFailed',
   'clusterRunning',
+  'clusterExists',
   'stopTimeout',
   'outputFailed',
   'systemError',

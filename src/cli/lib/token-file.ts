@@ -1,5 +1,6 @@
 import { closeSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
+import type { Redirect } from '../../client/pool.js';
 import { hasSystemCa, parseToken, pinsCa } from '../../protocol/token.js';
 import { UsageError } from './exit.js';
 import { type NamedFlags, nameOf } from '../../protocol/flag-names.js';
@@ -8,6 +9,8 @@ export interface Credentials {
   readonly token?: string;
   /** Returns why the token must not go to the server that is now at this address, or null. */
   readonly checkServer?: (address: string) => string | null;
+  /** Set if the managers are reached through the tunnel of a login. */
+  readonly redirect?: Redirect;
 }
 
 /** A token comes from a file or the environment: other users can see a process's arguments. */

@@ -26,6 +26,14 @@ export interface BootstrapIntent {
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
   /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
   readonly bootstrapper: string | null;
+  /** A manager that already had a cluster when this disk was to bootstrap one. It never will then. */
+  readonly existing?: ExistingMember;
+}
+
+export interface ExistingMember {
+  readonly name: string;
+  readonly api: string;
+  readonly clusterId: string;
 }
 
 export interface ClusterIdentity {
@@ -127,6 +135,7 @@ export class Bootstrapper {
     const { settings, expected, random } = this.#options;
     if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
     // With TLS there are no certificates to talk with yet, so `quorate init` bootstraps alone.
+    // enter.ts has already checked that no listed manager has a cluster.
     if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
       return this.#createCluster(newClusterId, []);
     const others = expected.filter(({ name }) => name !== settings.name);

@@ -25,6 +25,7 @@ import {
 import type { Transport } from '../../protocol/transport.js';
 import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
+import { ClusterExistsError, findExistingMember } from './live-cluster.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 
 export interface EnterResult {
@@ -40,7 +41,7 @@ type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
 /**
  * Reads from the data directory whether it has its cluster identity: then `config` is complete,
  * else `intent` says which cluster it is meant for. Changes nothing and uses no network. Rejects
- * with ConfigError or StorageError if the manager could not start.
+ * with ConfigError, StorageError or ClusterExistsError if the manager could not start.
  */
 export async function inspectDirectory(
   settings: ManagerSettings,
@@ -61,6 +62,7 @@ export async function inspectDirectory(
     return { config };
   }
   const intent = readIntent(directory);
+  if (intent?.existing !== undefined) throw new ClusterExistsError(directory, intent.existing);
   rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
   if (intent?.joinTarget != null) requirePeerPort(settings);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
@@ -109,6 +111,8 @@ export async function enterCluster(
     throw openFailed(settings.directory, error);
   });
   ignoreInGit(settings.directory);
+  if (intent?.newClusterId != null && settings.tls === true)
+    await refuseSecondCluster(settings, intent, options.expected);
   options.onWait?.();
   const transport = createHttpTransport({
     clock: systemClock,
@@ -150,6 +154,22 @@ export async function enterCluster(
     await closeServer();
     await transport.close();
   }
+}
+
+/**
+ * A disk that was wiped and then prepared by `quorate init` looks like the start of a new cluster.
+ * Only the other managers know better. The refusal is recorded, because those managers might be
+ * down when this one is started again. Without TLS, the bootstrapper joins their cluster instead.
+ */
+async function refuseSecondCluster(
+  { name, directory }: ManagerSettings,
+  intent: BootstrapIntent,
+  expected: DiskOptions['expected'],
+): Promise<void> {
+  const existing = await findExistingMember(expected.filter((other) => other.name !== name));
+  if (existing === null) return;
+  writeIntent(directory, { ...intent, existing });
+  throw new ClusterExistsError(directory, existing);
 }
 
 /** A forgotten flag must not open a cluster that uses TLS to everybody. Throws ConfigError. */

@@ -4,6 +4,7 @@ import { createServer } from 'node:net';
 import { join } from 'node:path';
 import type { Configuration } from '../../../raft/entry.js';
 import { majority } from '../../../raft/quorum.js';
+import { JOINING, KEYS } from '../../../storage/directory.js';
 import { callUnverified } from '../../client/fetch-ca.js';
 import { getSocketPath } from '../../client/unix-socket.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
@@ -18,6 +19,7 @@ import {
   type ManagerSettings,
 } from '../shared/config.js';
 import { ListenError } from '../shared/listen-error.js';
+import type { ExistingMember } from './bootstrapper.js';
 
 const QUORUM_TIMEOUT_MS = 5000;
 const ADVERTISE_TIMEOUT_MS = 1000;
@@ -29,6 +31,20 @@ export class ClusterRunningError extends Error {
   readonly code = 'clusterRunning';
 }
 
+/** The first start after `quorate init` has found a listed manager that already has a cluster. */
+export class ClusterExistsError extends Error {
+  override readonly name = 'ClusterExistsError';
+  readonly code = 'clusterExists';
+
+  constructor(directory: string, { name, api, clusterId }: ExistingMember) {
+    super(
+      `${directory} was prepared by quorate init to create a new cluster, but ${name} (${api}) of --initial-cluster already belongs to cluster ${clusterId}. No second cluster was created, and the token and the recovery key from that quorate init are useless. ` +
+        `To rejoin the existing cluster, run: quorate join ${api} --data-dir ${directory} --token-file FILE, with a token of the role manager (admin for an agent), and start this manager again. ` +
+        `If you do want a separate cluster, correct --initial-cluster, remove ${JOINING} and ${KEYS} from the directory, and run quorate init again`,
+    );
+  }
+}
+
 /** Null if no manager responds. Unauthenticated, so use the result only as a reason to abort. */
 async function probe(
   address: string,
@@ -37,6 +53,22 @@ async function probe(
   const result = await callUnverified(address, 'getLeader', { timeoutMs });
   if (result.kind !== 'ok' || typeof result.response?.cluster?.id !== 'string') return null;
   return { clusterId: result.response.cluster.id, hasLeader: result.response.leader != null };
+}
+
+/** One of these managers that belongs to a cluster. Null if all are empty or unreachable. */
+export async function findExistingMember(
+  managers: readonly { readonly name: string; readonly api: string }[],
+): Promise<ExistingMember | null> {
+  // The existing cluster may run without TLS, although this manager was configured with it.
+  const members = await Promise.all(
+    managers.flatMap(({ name, api }) =>
+      [api, api.replace(/^https:/, 'http:')].map(async (address) => {
+        const found = await probe(address, QUORUM_TIMEOUT_MS);
+        return found && { name, api: address, clusterId: found.clusterId.slice(0, 128) };
+      }),
+    ),
+  );
+  return members.find((member) => member !== null) ?? null;
 }
 
 /** Rejects with ClusterRunningError if a manager knows a leader, or a quorum responds. */

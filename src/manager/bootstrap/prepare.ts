@@ -33,9 +33,20 @@ export const createInitIntent = (random: Random): BootstrapIntent => ({
 
 /** Writes the intent to an empty directory. On ConfigError or StorageError nothing is changed. */
 export async function prepareDirectory(path: string, intent: BootstrapIntent): Promise<string> {
+  if (intent.joinTarget !== null) await discardRefusedInit(resolve(path));
   const directory = await ensureEmptyDirectory(path);
   writeIntent(directory, intent);
   return directory;
+}
+
+/** Removes the CA and the first token of a cluster that was never created, because one existed. */
+async function discardRefusedInit(directory: string): Promise<void> {
+  if (!existsSync(directory) || (await readIdentity(directory)) !== null) return;
+  if (readIntent(directory)?.existing === undefined) return;
+  requireOwnerOfEmpty(directory);
+  // The refusal goes last, so that it still holds if this is interrupted.
+  await fsp.rm(join(directory, KEYS), { recursive: true, force: true });
+  await fsp.rm(join(directory, JOINING));
 }
 
 /** Creates it if needed and returns its absolute path. ConfigError or StorageError if in use. */

@@ -20,6 +20,18 @@ const readService = (fields: string[], variables?: NodeJS.ProcessEnv): unknown =
     ] as object,
   )[0];
 
+t.test("${cluster.managers} is the cluster's addresses in a fixed order", async (t) => {
+  const env =
+    "{ A: '${cluster.managers}', B: '${U:-${cluster.managers}}', C: '$${cluster.managers}' }";
+  const file = read(['services:', `  a: { env: ${env} }`]);
+  t.equal(file.needsManagers, true);
+  file.setManagers(['https://b:7101', 'https://a:7101']);
+  const all = 'https://a:7101,https://b:7101';
+  t.same(file.content, { services: { a: { env: { A: all, B: all, C: '${cluster.managers}' } } } });
+  const overridden = read(['services:', "  a: { env: { A: '${S:-${cluster.managers}}' } }"]);
+  t.equal(overridden.needsManagers, false, 'the cluster is asked only if the value is used');
+});
+
 t.test('defaults and escapes are those of Compose', async (t) => {
   for (const [text, V] of Object.entries({
     '${S:-${U:-x}}': 's',

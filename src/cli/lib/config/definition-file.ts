@@ -61,13 +61,18 @@ interface ManifestContext {
 /** A file in YAML or JSON. Only its commands are checked here; the manager checks the rest. */
 export class DefinitionFile {
   /** The content as the API takes it. */
-  readonly content: Fields;
+  content: Fields;
+  /** Whether the file uses `${cluster.managers}`. Its content is then incomplete before `setManagers`. */
+  needsManagers = false;
   /** The variables whose values came from `.env`. */
   readonly takenFromDotEnv = new Set<string>();
   #dotEnv: Record<string, string> | undefined;
   readonly #name: string;
   readonly #yaml: YamlFile;
   readonly #written: unknown;
+  /** The content before its variables were filled in. */
+  readonly #template: Fields;
+  #managers = '';
   readonly #manifest: ManifestContext | undefined;
 
   /** `-` is stdin. Throws UsageError. */
@@ -89,9 +94,21 @@ export class DefinitionFile {
         ? mapFields(section, (each, id) => this.#convert(omitExtensions(each), [name, id]))
         : this.#convertField(section, [], name),
     ) as Fields;
-    this.content = manifest
-      ? (this.#fill(converted, [], converted, manifest) as Fields)
-      : converted;
+    this.#template = converted;
+    this.content = this.#fillTemplate();
+  }
+
+  /** Gives `${cluster.managers}` its value. The order is fixed, or each apply could be a change. */
+  setManagers(addresses: readonly string[]): void {
+    this.#managers = [...addresses].sort().join(',');
+    this.content = this.#fillTemplate();
+  }
+
+  #fillTemplate(): Fields {
+    const template = this.#template;
+    return this.#manifest
+      ? (this.#fill(template, [], template, this.#manifest) as Fields)
+      : template;
   }
 
   /** The name that a field of `content` has in the file, such as `run` for `command`. */
@@ -128,7 +145,11 @@ export class DefinitionFile {
       'name' in root && (path.at(-2) === 'env' || Object.hasOwn(this.#readDotEnv(), name))
         ? fail(`$${name} is not replaced: write \${${name}}, or $$${name} to keep the text`)
         : `$${name}`;
-    const scope = { lookUp, fillBare, isDeferred: findDeferred(root, path), fail };
+    const getManagers = (): string => {
+      this.needsManagers = true;
+      return this.#managers;
+    };
+    const scope = { lookUp, fillBare, getManagers, isDeferred: findDeferred(root, path), fail };
     const text = fillVariables(value, scope);
     // The API takes a number for a label too, but `1.0` and `007` must stay as they are.
     const isText = path.length > 3 && TEXT_MAPS.includes(String(path.at(-2)));

@@ -15,6 +15,8 @@ export interface Scope {
   fillBare(name: string): string;
   /** Whether the cluster fills in this name later, as it does for a parameter or a reference. */
   isDeferred(name: string): boolean;
+  /** Returns the value of `${cluster.managers}`. Env files do not have that variable. */
+  getManagers?(): string;
   fail(reason: string): never;
 }
 
@@ -23,6 +25,7 @@ const PLAIN = /\$?\$\{([\w.-]+)\}/y;
 /** `${NAME`, and then its end or an operator. */
 const OPENING = /\$\{([A-Za-z_]\w*)(\}|:?[-+?])/y;
 const BARE = /\$([A-Za-z_]\w*)/y;
+const MANAGERS = '${cluster.managers}';
 const MAX_NESTING = 32;
 
 function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray | null {
@@ -47,6 +50,8 @@ export function fillVariables(text: string, scope: Scope, depth = 0): string {
 function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
   const plain = matchAt(PLAIN, text, at);
   if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
+  if (plain?.[0] === MANAGERS && scope.getManagers !== undefined)
+    return [scope.getManagers(), at + MANAGERS.length];
   const bare = matchAt(BARE, text, at);
   if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
   if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];

@@ -13,6 +13,9 @@ import {
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import { queueView } from '../src/cluster/queries/queues.js';
+import { awaitsRetry } from '../src/model/attempts.js';
+import { addToSum } from '../src/model/multimap.js';
+import { isStepRetry } from '../src/model/stored-history.js';
 import { invariant } from '../src/model/invariant.js';
 import { groupSeqOf, type Task } from '../src/model/model.js';
 import { QUEUE_SETTINGS, schedulingQueueOf } from '../src/model/queue.js';
@@ -62,6 +65,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   }
   for (const name of Object.keys(counts) as (keyof typeof counts)[])
     same(`a queue counts its tasks: ${name}`, queue.counts[name], counts[name]);
+  checkRetrying(state, queue, tasks as readonly TaskEntry[]);
   same('a queue counts its attempts', queue.active, counts.assigned + counts.running);
   same('a queue counts its slots', queue.slots, slots);
   same('a queue counts its due tasks', queue.due.size, due);
@@ -90,6 +94,28 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   same('every task with a group is in its list', grouped, 0);
   same('classes count the tasks that groups hold', held, 0);
   same('classes index only the lanes of groups', open, 0);
+}
+
+function checkRetrying(
+  { histories }: ClusterState,
+  queue: QueueEntry,
+  tasks: readonly TaskEntry[],
+): void {
+  const retrying = tasks.filter(
+    (task) =>
+      queue.kind === 'job' && (awaitsRetry(task) || histories.listWaits(task.id).some(isStepRetry)),
+  );
+  same('a queue counts its retrying tasks', queue.retrying.size, retrying.length);
+  const byGroup = new Map(queue.retryingByGroup);
+  for (const task of retrying) {
+    invariant(queue.retrying.has(task), 'a queue indexes its retrying tasks', task.id);
+    addToSum(byGroup, task.own.group, -1);
+  }
+  same('a queue counts the retrying tasks of each group', byGroup.size, 0);
+  const inBackoff = tasks.filter(
+    (task) => task.queued === 'delayed' && delayReason(task) === 'backoff' && awaitsRetry(task),
+  );
+  same('a queue counts the backoffs after failures', queue.counts.retryBackoff, inBackoff.length);
 }
 
 function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly Task[]): void {

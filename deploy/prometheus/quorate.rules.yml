@@ -178,6 +178,13 @@ groups:
         annotations:
           summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} no longer succeeds'
           runbook_url: docs/operations/runbook.md#quorateschedulefailing
+      - alert: QuorateQueueFailing
+        expr: max by (cluster, queue) (quorate_queue_failing) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Nearly all attempts in queue {{ $labels.queue }} of cluster {{ $labels.cluster }} are failing'
+          runbook_url: docs/operations/runbook.md#quoratequeuefailing
       - alert: QuorateHighTaskFailureRate
         expr: >-
           cluster:quorate_tasks_failed:ratio10m > 0.05

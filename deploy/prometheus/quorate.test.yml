@@ -333,6 +333,19 @@ tests:
         eval_time: 22m
         exp_samples: []
 
+  - name: nearly all attempts of a queue fail, until a repair
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_queue_failing{cluster="c", component="manager", name="m1", queue="deliver"}', values: '_x4 1x10 stale' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateQueueFailing", alertstate="firing", severity="warning", cluster="c", queue="deliver"}', value: 1 }]
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+
   - name: tasks fail
     interval: 30s
     input_series:

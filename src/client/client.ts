@@ -415,6 +415,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /**
    * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
    * page that reaches `maxTasks` (default 20,000). `listTasks({ fingerprint })` lists those of a group.
+   *
+   * With `state: 'retrying'`, it groups the latest errors of the tasks that wait for a retry instead.
+   * `since`, `until` and `nodeId` then apply to that failure, and
+   * `listTasks({ state: 'retrying', fingerprint })` lists the tasks of a group.
    */
   async getErrorGroups(
     filter: FailureFilter<Name> = {},

@@ -1,6 +1,6 @@
 import type { PendingReason } from '../model/queue.js';
 import {
-  countCondition,
+  type Condition,
   listReasons,
   type PendingCondition,
   REASON_NAMES,
@@ -12,9 +12,18 @@ import type { QueueSummary } from '../protocol/schemas/overview.js';
 export const toPendingFilter = (condition: PendingCondition): PendingFilter =>
   condition === 'blocked' ? 'dependency' : condition;
 
+/** The filters of the list that has the tasks in a condition. No pending reason selects `delayed` alone. */
+export const toListFilter = (
+  condition: Condition,
+): { state: string; pendingReason?: PendingFilter } =>
+  condition === 'retrying' || condition === 'delayed'
+    ? { state: condition }
+    : { state: 'pending', pendingReason: toPendingFilter(condition) };
+
 /** For example `delayed: not due yet`, or only the condition if it has no other reason. */
 export function formatReason(reason: PendingReason): string {
   const { condition, text } = REASON_NAMES[reason];
+  if (reason === 'backoff') return `retrying or postponed: ${text}`;
   return listReasons(condition).length === 1 ? condition : `${condition}: ${text}`;
 }
 
@@ -22,9 +31,11 @@ export function formatReason(reason: PendingReason): string {
 export const countConditions = ({
   pending,
   delayed,
-}: QueueSummary): Record<PendingCondition, number> => ({
+  retrying = { total: 0, backoff: 0 },
+}: QueueSummary): Record<Condition, number> => ({
   backlog: pending.backlog + pending.paused,
-  delayed: countCondition(delayed, 'delayed'),
+  retrying: retrying.total,
+  delayed: delayed.scheduled + delayed.backoff - retrying.backoff,
   suspended: delayed.suspended,
   blocked: pending.blocked,
 });

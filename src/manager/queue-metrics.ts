@@ -4,10 +4,10 @@ import type { MetricsPage, Sample } from '../metrics/page.js';
 import { handlerOf } from '../model/model.js';
 import { MAX_QUEUES, QUEUE_SETTINGS } from '../model/queue.js';
 import type { QueueView } from '../protocol/schemas/queues.js';
+import { MAX_QUEUE_LABELS } from './leadership/leader-counts.js';
 import type { Replica } from './replica/replica.js';
 
-/** Further queues share one label, except for their demand. No real name has brackets. */
-const MAX_QUEUE_LABELS = 100;
+/** The label of the queues beyond MAX_QUEUE_LABELS, except for their demand. No real name has brackets. */
 const OTHERS = '(others)';
 
 /** A scrape collects all gauges before the next microtask, so they can share one reading. */
@@ -34,7 +34,7 @@ export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string 
 }
 
 /** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
-export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void {
+export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => readQueues(replica));
   const sumBy = (label: string, field: 'counts' | 'pendingReasons') => (): Sample[] =>
     read().flatMap(([queue, views]) => {
@@ -55,6 +55,40 @@ export function addQueueMetrics({ gauge }: MetricsPage, replica: Replica): void 
     'Pending tasks by queue and reason; on the leader only',
     ['queue', 'reason'],
     sumBy('reason', 'pendingReasons'),
+  );
+  gauge(
+    'queue_retrying_tasks',
+    'Tasks that wait for the next try after a failed attempt or step, by queue; on the leader only',
+    ['queue'],
+    () =>
+      read().map(
+        ([queue, views]): Sample => [
+          { queue },
+          views.reduce((sum, view) => sum + (view.retrying ?? 0), 0),
+        ],
+      ),
+  );
+  counter(
+    'queue_attempts_total',
+    `Attempts that ended while this manager led, with the failed tries and successful retries of steps; postponed ones do not count, and queues beyond ${MAX_QUEUE_LABELS} are counted as (others)`,
+    ['queue', 'outcome'],
+    () => {
+      const { attempts } = replica.role.counts;
+      attempts.declare([...replica.state.queues.byName.keys(), ...listServedQueues(replica.state)]);
+      return [...attempts.byHandler].flatMap(([queue, counts]) =>
+        Object.entries(counts).map(([outcome, count]): Sample => [{ queue, outcome }, count]),
+      );
+    },
+  );
+  gauge(
+    'queue_failing',
+    `1 for each queue in which nearly all attempts fail; at most ${MAX_QUEUE_LABELS} queues, on the leader only`,
+    ['queue'],
+    () => {
+      const { leadership, recorder, state } = replica;
+      const failing = leadership === null ? [] : recorder.listFailing(state, replica.clusterMs());
+      return failing.slice(0, MAX_QUEUE_LABELS).map(({ name }): Sample => [{ queue: name }, 1]);
+    },
   );
   gauge(
     'queue_demand_tasks',

@@ -3,12 +3,14 @@ const MAX_HANDLERS = 50;
 const PROGRAMS = '(programs)';
 const OTHERS = '(others)';
 
-/** Counts how tasks ended, by handler. */
+/** Counts how tasks or attempts ended, by handler or by another name, such as that of their queue. */
 export class OutcomeCounts<Outcome extends string> {
   readonly byHandler = new Map<string, { [Each in Outcome]: number }>();
   readonly #zeroCounts: Readonly<{ [Each in Outcome]: number }>;
+  readonly #maxNames: number;
 
-  constructor(zeroCounts: { readonly [Each in Outcome]: 0 }) {
+  constructor(zeroCounts: { readonly [Each in Outcome]: 0 }, maxNames = MAX_HANDLERS) {
+    this.#maxNames = maxNames;
     this.#zeroCounts = zeroCounts;
   }
 
@@ -33,7 +35,7 @@ export class OutcomeCounts<Outcome extends string> {
   }
 
   get #isFull(): boolean {
-    return this.byHandler.size - Number(this.byHandler.has(OTHERS)) >= MAX_HANDLERS;
+    return this.byHandler.size - Number(this.byHandler.has(OTHERS)) >= this.#maxNames;
   }
 
   #add(name: string): { [Each in Outcome]: number } {

@@ -39,6 +39,7 @@ export const ALERT_LEVELS = {
   rolloutRolledBack: 'warn',
   clusterPaused: 'warn',
   queuePaused: 'warn',
+  queueFailing: 'bad',
   queueLate: 'warn',
   queueFull: 'warn',
   groupHalted: 'bad',

@@ -56,6 +56,21 @@ export const isFree = (outcome: AttemptOutcome | null): boolean =>
   outcome === 'suspended' ||
   outcome === 'rejected';
 
+/** Whether an attempt with this outcome went wrong. One that was postponed or suspended did not. */
+export const isFailure = (outcome: string | null): boolean =>
+  outcome === 'failed' || outcome === 'timedOut' || outcome === 'lost' || outcome === 'rejected';
+
+/** How an attempt or the try of a step has ended. Only its first failure is news about a task or step. */
+export type TryOutcome = 'succeeded' | 'failedFirst' | 'failedAgain';
+
+/** Whether the task is pending because its last attempt has failed. A manual retry starts afresh. */
+export function awaitsRetry({ status }: Task): boolean {
+  const { state, attempts, retriedAt, closing } = status;
+  if (state !== 'pending' || attempts.length === 0 || closing !== null) return false;
+  const { outcome, finishedAt } = attempts[attempts.length - 1] as Attempt;
+  return isFailure(outcome) && (retriedAt === 0 || (finishedAt ?? 0) > retriedAt);
+}
+
 /** A task keeps at most this many runs in `attempts`. */
 export const MAX_RETAINED_ATTEMPTS = 10;
 

@@ -11,7 +11,7 @@ export interface FailureCount {
   count: number;
 }
 
-/** Failed tasks with the same error. Times are milliseconds since 1970. */
+/** Failed or retrying tasks with the same error. Times are milliseconds since 1970. */
 export interface ErrorGroup {
   /** Twelve hexadecimal digits that identify the group, also after a deploy or a failover. */
   fingerprint: string;

@@ -55,6 +55,8 @@ export interface EntryRecord {
   /** For a wait with a time limit: its duration in milliseconds, and its end. */
   readonly delay?: number;
   readonly until?: ClusterTime;
+  /** For a backoff: the step has asked for a later try, and has not failed. */
+  readonly isPostponed?: true;
   /** For children: the workflow whose members they are. */
   readonly workflowId?: TaskId;
   /** For a wait: the index of its `end`, unless it is open. */
@@ -96,9 +98,15 @@ export interface OpenWait {
   readonly nonCancellable: boolean;
   /** For a backoff whose next try counts towards rate limits (commands/history/retry-limits.ts). */
   readonly isPaced?: true;
+  /** As in its EntryRecord. */
+  readonly isPostponed?: true;
   /** Set while it has been due `since` then, and waits for a limit. `isHeld`: it has got a HELD_NOTE. */
   readonly line?: { readonly id: string; readonly since: ClusterTime; readonly isHeld: boolean };
 }
+
+/** Whether a step has failed, and this is the wait for its next try. */
+export const isStepRetry = ({ kind, isPostponed }: OpenWait): boolean =>
+  kind === 'backoff' && isPostponed !== true;
 
 /** A suspended task is pending, and is due at `until`. Its next entry sets that to the present. */
 export interface Suspension {

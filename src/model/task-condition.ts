@@ -2,7 +2,8 @@ import { PENDING_REASONS, type PendingReason } from './queue.js';
 
 /*
  * The names under which the dashboard and the CLI show pending tasks (docs/concepts.md). The API
- * has the state `pending` and a pending reason instead.
+ * has the state `pending` and a pending reason instead. A task that waits for a retry is shown as
+ * `retrying`, whatever its reason, and also if it is running while one of its steps waits.
  */
 
 export const PENDING_CONDITIONS = ['backlog', 'delayed', 'suspended', 'blocked'] as const;
@@ -31,11 +32,39 @@ export const listReasons = (condition: PendingCondition): PendingReason[] =>
     (reason) => REASON_NAMES[reason].condition === condition,
   );
 
-/** The number of tasks in a condition, from the `pendingReasons` of a queue. */
-export const countCondition = (
-  reasons: { readonly [Reason in PendingReason]?: number },
-  condition: PendingCondition,
-): number => listReasons(condition).reduce((sum, reason) => sum + (reasons[reason] ?? 0), 0);
+/** The names that a list accepts as a `state`, besides the states themselves. */
+export const CONDITIONS = ['backlog', 'retrying', 'delayed', 'suspended', 'blocked'] as const;
+export type Condition = (typeof CONDITIONS)[number];
+export const isCondition = (name: string | undefined): name is Condition =>
+  CONDITIONS.includes(name as Condition);
+
+/**
+ * Whether a list of this condition has the task. `reason` is null unless the task is pending. A
+ * retrying task is never delayed, but it can also be in the backlog or suspended.
+ */
+export function matchesCondition(
+  condition: Condition,
+  reason: PendingReason | null,
+  isRetrying: boolean,
+): boolean {
+  if (condition === 'retrying') return isRetrying;
+  if (reason === null || (reason === 'backoff' && isRetrying)) return false;
+  return REASON_NAMES[reason].condition === condition;
+}
+
+/** The number of a queue's tasks in a condition. Managers before 0.7.0 do not count retrying tasks. */
+export function countCondition(
+  queue: {
+    readonly pendingReasons: { readonly [Reason in PendingReason]: number };
+    readonly retrying?: number;
+    readonly delayed?: number;
+  },
+  condition: Condition,
+): number {
+  if (condition === 'retrying') return queue.retrying ?? 0;
+  if (condition === 'delayed' && queue.delayed !== undefined) return queue.delayed;
+  return listReasons(condition).reduce((sum, reason) => sum + queue.pendingReasons[reason], 0);
+}
 
 /**
  * The condition of a pending job, or else the task's state. Other kinds of tasks are in no queue's
@@ -45,14 +74,23 @@ export const getCondition = (task: {
   readonly state: string;
   readonly kind?: string;
   readonly pendingReason?: PendingReason | null | undefined;
-}): string =>
-  task.pendingReason == null || (task.kind ?? 'job') !== 'job'
+  readonly retrying?: unknown;
+}): string => {
+  if (task.retrying) return 'retrying';
+  return task.pendingReason == null || (task.kind ?? 'job') !== 'job'
     ? task.state
     : REASON_NAMES[task.pendingReason].condition;
+};
 
 /** What a list can select pending tasks by: one reason, or a condition that has several. */
-export const PENDING_FILTERS = ['backlog', 'delayed', ...PENDING_REASONS] as const;
+export const PENDING_FILTERS = ['backlog', 'delayed', 'retrying', ...PENDING_REASONS] as const;
 export type PendingFilter = (typeof PENDING_FILTERS)[number];
 
-export const matchesPendingFilter = (filter: PendingFilter, reason: PendingReason): boolean =>
-  filter === reason || filter === REASON_NAMES[reason].condition;
+export const matchesPendingFilter = (
+  filter: PendingFilter,
+  reason: PendingReason,
+  isRetrying = false,
+): boolean =>
+  filter === 'retrying'
+    ? isRetrying
+    : filter === reason || filter === REASON_NAMES[reason].condition;

@@ -72,6 +72,8 @@ export const RULES = {
   pacedRetries: { since: 3 },
   /** A service's port can have `bind`. */
   portBind: { since: 2 },
+  /** The backoff of a step says whether the step was postponed, and so has not failed. */
+  postponedStepsMarked: { since: 4 },
   /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */
   preemption: { since: 2 },
   /** The settings say whether the cluster has ever had a proxy (controllers/proxy.ts). */

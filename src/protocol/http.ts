@@ -22,7 +22,7 @@ import * as workflows from './schemas/workflows.js';
 import * as waits from './schemas/waits.js';
 import * as secrets from './schemas/secrets.js';
 import * as volumes from './schemas/volumes.js';
-import { PENDING_FILTERS } from '../model/task-condition.js';
+import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
 
 /** The schemas of the requests and responses of a route. */
 export interface Contract {
@@ -43,7 +43,7 @@ const Consistency = Type.Enum(['linearizable', 'stale']);
 const Limit = Type.Integer({ minimum: 1, maximum: 1000 });
 const Fingerprint = Type.String({
   pattern: FINGERPRINT_PATTERN,
-  description: 'Only failed tasks of this error group',
+  description: 'Only failed tasks of this error group, or retrying ones with the state retrying',
 });
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 /** The end of the query of a list with pages. */
@@ -62,12 +62,13 @@ const TaskFilterFields = {
     maxLength: 63,
     description: 'Only instances of this service. Implies the kind instance',
   }),
-  state: Type.Enum([...tasks.TaskStateSchema.enum, 'unfinished'], {
-    description: 'unfinished: pending, assigned or running',
+  state: Type.Enum([...tasks.TaskStateSchema.enum, 'unfinished', ...CONDITIONS], {
+    description:
+      'unfinished: pending, assigned or running. retrying: waiting for the next try after a failed attempt or step. backlog, delayed, suspended and blocked: the pending tasks that the dashboard lists under these names, so delayed leaves out retrying tasks',
   }),
   pendingReason: Type.Enum([...PENDING_FILTERS], {
     description:
-      'Only pending tasks with this reason. backlog: paused, limit, capacity, nodeSlowed or noSuchNode. delayed: scheduled or backoff',
+      'Only pending tasks with this reason. backlog: paused, limit, capacity, nodeSlowed or noSuchNode. delayed: scheduled or backoff. retrying: any reason, if the task waits for a retry',
   }),
   nodeId: Id,
   handler: Id,
@@ -410,6 +411,10 @@ const ROWS = {
   },
   listFailures: {
     query: Query({
+      state: Type.Enum(['failed', 'retrying'], {
+        description:
+          'failed (the default): the errors of tasks that have failed for good. retrying: the latest errors of tasks that wait for a retry',
+      }),
       kind: tasks.KindFilterSchema,
       queue: Id,
       nodeId: Id,

@@ -92,7 +92,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
   });
 }
 
-async function inspect(t: Test, page: Page, name: string): Promise<void> {
+export async function inspect(t: Test, page: Page, name: string): Promise<void> {
   mkdirSync(SCREENSHOTS, { recursive: true });
   const screenshot = (suffix: string) =>
     page.screenshot({ path: join(SCREENSHOTS, `${name}${suffix}.png`), fullPage: true });

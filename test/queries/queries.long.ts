@@ -241,8 +241,17 @@ situation('tasks succeed, then fail', THREE, async (cluster, seen) => {
     'cluster:quorate_task_run_duration_seconds:p95_10m': [0.9, 5],
   });
   await cluster.run(7, work('w1'));
-  seen.fires('HighTaskFailureRate');
+  seen.fires('HighTaskFailureRate', 'QueueFailing');
   seen.shows({ 'Failures per second by handler': about(1) });
+});
+
+situation('every attempt fails, but no task has failed for good', THREE, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.submit(30, { maxAttempts: 100, backoff: { delay: '10s', maxDelay: '30s' } });
+  await cluster.run(3, () => cluster.finish('w1'));
+  seen.fires('QueueFailing');
+  await cluster.run(1.5, () => cluster.finish());
+  seen.fires();
 });
 
 situation('a backlog waits for slots', THREE, async (cluster, seen) => {

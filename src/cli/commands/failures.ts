@@ -1,9 +1,9 @@
-import type { Command } from 'commander';
-import type { Client } from '../../client/client.js';
+import { type Command, Option } from 'commander';
+import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
 import type { ErrorGroup, FailureCount } from '../../model/error-groups.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
-import { EXIT, ExitError, UsageError } from '../lib/exit.js';
+import { EXIT, ExitError, toErrorCode, UsageError } from '../lib/exit.js';
 import {
   formatCount,
   formatDuration,
@@ -23,6 +23,7 @@ import { RETRY } from './retry.js';
 interface Flags
   extends ClusterFlags,
     Pick<FilterFlags, 'kind' | 'queue' | 'node' | 'handler' | 'since' | 'until'> {
+  state?: State;
   limit: string;
   scan: string;
   retry?: boolean;
@@ -32,9 +33,10 @@ interface Flags
 export const command = (): Command =>
   createListCommand(
     'failures',
-    'List failed tasks grouped by their error, the largest group first. Or show one group with its stack, or retry it.',
+    'List failed tasks, and then tasks that wait for a retry, grouped by their error, the largest group first. Or show one group with its stack, or retry it.',
   )
     .argument('[id]', 'show the group with this fingerprint')
+    .addOption(new Option('--state <state>', 'only tasks in this state').choices(STATES))
     .addOption(createKindOption())
     .option('--queue <name>', 'only tasks of this queue')
     .option('--node <id>', 'only tasks whose last attempt was on this node')
@@ -57,7 +59,11 @@ export const command = (): Command =>
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
         throw new UsageError('--dry-run needs --retry');
-      const filter = parseFilter(
+      if (flags.retry === true && flags.state === 'retrying')
+        throw new UsageError(
+          '--retry is for failed tasks: retrying tasks will run again by themselves',
+        );
+      const { state: _, ...filter } = parseFilter(
         { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
         clusterNowMs(),
       );
@@ -78,30 +84,53 @@ function noSuchGroup(fingerprint: string): ExitError {
   return new ExitError(EXIT.notFound);
 }
 
-async function list(
-  client: Client,
-  filter: ReturnType<typeof parseFilter>,
-  flags: Flags,
-): Promise<void> {
+const STATES = ['failed', 'retrying'] as const;
+type State = (typeof STATES)[number];
+
+async function list(client: Client, filter: FailureFilter, flags: Flags): Promise<void> {
   const max = parseLimit(flags.limit);
   const maxTasks = parseLimit(flags.scan, '--scan');
-  const { groups, count, isComplete } = await client.getErrorGroups(filter, { maxTasks });
+  const found = new Map<State, ErrorGroupList>();
+  if (flags.state !== 'retrying')
+    found.set('failed', await client.getErrorGroups(filter, { maxTasks }));
+  try {
+    if (flags.state !== 'failed')
+      found.set(
+        'retrying',
+        await client.getErrorGroups({ ...filter, state: 'retrying' }, { maxTasks }),
+      );
+  } catch (error) {
+    // Managers before 0.7.0 do not know `state`. They have just accepted the rest of the filter.
+    if (flags.state !== undefined || toErrorCode(error) !== 'invalidRequest') throw error;
+  }
   const { fingerprint } = filter;
-  if (fingerprint !== undefined && count === 0) throw noSuchGroup(fingerprint);
-  const shown = groups.slice(0, max);
+  const shown = [...found].flatMap(([state, { groups }]) =>
+    groups.slice(0, max).map((group) => ({ ...group, state })),
+  );
+  if (fingerprint !== undefined && shown.length === 0) throw noSuchGroup(fingerprint);
   if (flags.json === true) for (const group of shown) printJson(group);
-  else if (count === 0) printStderr('no failed tasks');
-  else print(fingerprint === undefined ? formatGroups(shown) : shown.map(formatGroup).join('\n'));
-  if (groups.length > max)
-    printStderr(`the largest ${max} of ${pluralize(groups.length, 'group')}; --limit 0 for all`);
-  if (!isComplete)
-    printStderr(`of the newest ${pluralize(count, 'failed task')}; --scan 0 for all`);
+  else if (shown.length === 0) printStderr(`no ${flags.state ?? 'failed'} tasks`);
+  else print(fingerprint === undefined ? formatGroups(shown) : shown.map(formatGroup).join('\n\n'));
+  for (const [state, { groups, count, isComplete }] of found) {
+    if (groups.length > max)
+      printStderr(
+        `the largest ${max} of ${pluralize(groups.length, state === 'failed' ? 'group' : 'retrying group')}; --limit 0 for all`,
+      );
+    if (!isComplete)
+      printStderr(`of the newest ${pluralize(count, `${state} task`)}; --scan 0 for all`);
+  }
 }
+
+type ShownGroup = ErrorGroup & { readonly state: State };
 
 const formatPlace = (counts: readonly FailureCount[], noun: string): string =>
   counts.length > 1 ? pluralize(counts.length, noun) : (counts[0]?.name ?? '-');
 
-const formatGroups = (groups: readonly ErrorGroup[]): string =>
+/** The state has no column, because scripts read the columns by their position. */
+const formatError = ({ state, sample }: ShownGroup): string =>
+  (state === 'retrying' ? '(retrying) ' : '') + sanitize(sample);
+
+const formatGroups = (groups: readonly ShownGroup[]): string =>
   formatItems(groups, [
     column('FINGERPRINT', (group) => group.fingerprint || '-'),
     numberColumn('TASKS', (group) => formatCount(group.count)),
@@ -109,7 +138,7 @@ const formatGroups = (groups: readonly ErrorGroup[]): string =>
     column('RUNS', (group) => sanitize(group.what), { maxWidth: 24 }),
     column('QUEUE', (group) => formatPlace(group.queues, 'queue'), { maxWidth: 24 }),
     column('NODE', (group) => formatPlace(group.nodes, 'node')),
-    column('ERROR', (group) => sanitize(group.sample), { shrinks: true, maxWidth: 200 }),
+    column('ERROR', formatError, { shrinks: true, maxWidth: 200 }),
   ]);
 
 const MAX_NAMED = 10;
@@ -122,12 +151,13 @@ function formatCounts(counts: readonly FailureCount[]): string {
   return named.join(', ') + (more > 0 ? ` and ${formatCount(more)} more` : '');
 }
 
-function formatGroup(group: ErrorGroup): string {
+function formatGroup(group: ShownGroup): string {
   const lines = (text: string): string => text.split(/\r?\n/).map(sanitize).join('\n');
   const rows: [string, string | number | null][] = [
     ['fingerprint', group.fingerprint],
     ['runs', group.what],
     ['tasks', formatCount(group.count)],
+    ['state', group.state],
     ['first seen', formatTime(group.firstSeenAt)],
     ['last seen', formatTime(group.lastSeenAt)],
     ['queues', formatCounts(group.queues)],

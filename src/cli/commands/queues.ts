@@ -54,9 +54,10 @@ export function command(): Command {
   return createListCommand('queues', 'List queues with their counts, show one, or change it.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
     .addOption(
-      new Option('--history <range>', 'show how many tasks finished over this time').choices(
-        THROUGHPUT_RANGES,
-      ),
+      new Option(
+        '--history <range>',
+        'show how many tasks finished and attempts failed over this time',
+      ).choices(THROUGHPUT_RANGES),
     )
     .action((name: string | undefined, flags: Flags) =>
       withClient(flags, async (client) => {
@@ -124,11 +125,18 @@ const formatLimits = ({
 function formatRecent({ recent }: QueueView): [string, string][] {
   if (recent === undefined) return [];
   const { windowMs, perMinute, failureRate, meanWaitMs, maxWaitMs } = recent;
+  const { failedAttempts = 0, attemptFailureRate = null } = recent;
   const window = `in the last ${formatDuration(windowMs)}`;
   const waits = `mean ${formatDuration(meanWaitMs ?? 0)}, longest ${formatDuration(maxWaitMs ?? 0)}`;
   return [
     ['throughput', `${formatCount(perMinute)} a minute ${window}`],
     ['failure rate', failureRate === null ? '-' : `${formatPercent(failureRate)} ${window}`],
+    [
+      'failed attempts',
+      attemptFailureRate === null
+        ? '-'
+        : `${formatCount(failedAttempts)} (${formatPercent(attemptFailureRate)}) ${window}`,
+    ],
     ['wait', meanWaitMs === null ? '-' : `${waits} ${window}`],
   ];
 }
@@ -144,12 +152,14 @@ async function showHistory(
   if (json === true) return printJson(history);
   const { startAt, intervalMs, completeSince, succeeded, failed, cancelled } = history;
   const rows = succeeded.flatMap((_, interval) => {
-    const counts = [succeeded, failed, cancelled].map((column) => column[interval] ?? 0);
+    const counts = [succeeded, failed, cancelled, history.attempts?.failed ?? []].map(
+      (column) => column[interval] ?? 0,
+    );
     return counts.some(Boolean)
       ? [[formatTime(startAt + interval * intervalMs), ...counts.map(formatCount)]]
       : [];
   });
-  const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED'].map(
+  const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED', 'FAILED ATTEMPTS'].map(
     (title) => ({ title, align: 'right' }) as const,
   );
   if (rows.length === 0) printStderr(`no task finished in the last ${range}`);
@@ -178,6 +188,8 @@ function formatQueue(queue: QueueView): string {
     ['state', formatState(queue)],
     ['tasks', formatEach(queue.counts)],
     ['pending', formatEach(queue.pendingReasons)],
+    ['retrying', formatCount(queue.retrying ?? 0)],
+    ...formatFailing(queue),
     ['oldest due', formatOldest(queue)],
     ['held back by', queue.bottleneck?.detail ?? '-'],
     ...formatSpentQuota(queue.bottleneck?.quotaSpentUntil),
@@ -197,6 +209,16 @@ function formatQueue(queue: QueueView): string {
     ...formatOptions(QUEUE_ROWS, others, formatTime),
   ]);
 }
+
+const formatFailing = ({ name, failingSince }: QueueView): [string, string][] =>
+  failingSince === undefined
+    ? []
+    : [
+        [
+          'failing',
+          `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${name}`,
+        ],
+      ];
 
 const formatSpentQuota = (until: number | undefined): [string, string][] =>
   until === undefined ? [] : [['quota', `spent until ${formatTime(until)}. ${SPENT_QUOTA_ADVICE}`]];

@@ -104,6 +104,14 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ['takes', formatResources(task.resources)],
   ];
   if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
+  if (task.retrying !== undefined) {
+    const { step, error, failedAt } = task.retrying;
+    const what = step === null ? 'an attempt' : `step ${JSON.stringify(step)}`;
+    rows.push([
+      'retrying',
+      sanitize(`${what} failed ${formatDuration(wallMs - failedAt)} ago: ${error}`),
+    ]);
+  }
   if (task.serviceId !== undefined) rows.push(['service', task.serviceId]);
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);

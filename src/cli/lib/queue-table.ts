@@ -1,7 +1,7 @@
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration, formatTime } from './output.js';
 import { column, formatItems, type ItemColumn, numberColumn } from './table.js';
-import { countCondition, type PendingCondition } from '../../model/task-condition.js';
+import { countCondition, type Condition } from '../../model/task-condition.js';
 
 export const formatState = ({ paused, postponedUntil }: QueueView): string =>
   paused
@@ -18,8 +18,8 @@ export const formatPercent = (share: number): string =>
 const count = (title: string, get: (queue: QueueView) => number): ItemColumn<QueueView> =>
   numberColumn(title, (queue) => formatCount(get(queue)));
 
-const countPending = (condition: PendingCondition): ItemColumn<QueueView> =>
-  count(condition.toUpperCase(), ({ pendingReasons }) => countCondition(pendingReasons, condition));
+const countPending = (condition: Condition): ItemColumn<QueueView> =>
+  count(condition.toUpperCase(), (queue) => countCondition(queue, condition));
 
 const COLUMNS: readonly ItemColumn<QueueView>[] = [
   column('QUEUE', ({ name }) => name),
@@ -35,8 +35,12 @@ const COLUMNS: readonly ItemColumn<QueueView>[] = [
     recent?.failureRate == null ? '-' : formatPercent(recent.failureRate),
   ),
   numberColumn('OLDEST', formatOldest),
-  // This comes last of the numbers, because scripts read the others by their position.
+  // These come last of the numbers, because scripts read the others by their position.
   countPending('suspended'),
+  countPending('retrying'),
+  numberColumn('ATTEMPTS FAILING', ({ recent }) =>
+    recent?.attemptFailureRate == null ? '-' : formatPercent(recent.attemptFailureRate),
+  ),
   column('HELD BACK BY', ({ bottleneck }) => bottleneck?.detail ?? '-', { shrinks: true }),
 ];
 

@@ -8,13 +8,18 @@ import { formatTime } from './output.js';
 import { parseDurationFlag, parseId, omitUndefined, parseOptional, parsePair } from './parse.js';
 import { ProgressBar } from './progress.js';
 import { KIND_FILTERS, type KindFilter } from '../../model/kind.js';
-import { PENDING_FILTERS, type PendingFilter } from '../../model/task-condition.js';
+import {
+  type Condition,
+  CONDITIONS,
+  PENDING_FILTERS,
+  type PendingFilter,
+} from '../../model/task-condition.js';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
 export interface FilterFlags {
   kind?: KindFilter;
   service?: string;
-  state?: TaskView['state'];
+  state?: TaskView['state'] | Condition;
   pendingReason?: PendingFilter;
   node?: string;
   handler?: string;
@@ -34,8 +39,13 @@ export const createKindOption = (): Option =>
   );
 
 export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
-  command.addOption(new Option('--state <state>', 'only tasks in this state').choices(states));
-  if (states.includes('pending'))
+  const hasPending = states.includes('pending');
+  command.addOption(
+    new Option('--state <state>', 'only tasks in this state').choices(
+      hasPending ? [...states, ...CONDITIONS] : states,
+    ),
+  );
+  if (hasPending)
     command.addOption(
       new Option(
         '--pending-reason <reason>',
@@ -60,7 +70,10 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
       '--text <text>',
       'only tasks with this text in their id, command, input, output or error',
     )
-    .option('--fingerprint <id>', 'only failed tasks of this error group: see quorate failures');
+    .option(
+      '--fingerprint <id>',
+      'only failed or, with --state retrying, retrying tasks of this error group: see quorate failures',
+    );
 }
 
 export function parseFilter(

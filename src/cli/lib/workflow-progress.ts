@@ -38,11 +38,12 @@ export const formatMemberState = ({
   skipped,
   allowed,
   pendingReason,
+  retrying,
 }: WorkflowTask): string =>
   skipped
     ? 'skipped'
     : colorizeState(state ?? 'purged') +
-      (allowed ? ' (allowed)' : formatConditionNote({ state: 'pending', pendingReason }));
+      (allowed ? ' (allowed)' : formatConditionNote({ state: 'pending', pendingReason, retrying }));
 
 function formatMember(task: WorkflowTask): string {
   const { causedBy, joined, nodeId, startedAt, finishedAt } = task;

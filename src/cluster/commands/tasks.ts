@@ -64,6 +64,7 @@ import { isBeforeRollout, isJob, isPreflight } from '../../model/kind.js';
 import { listOpenChildren } from '../queries/history.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { holdGroup } from '../state/queues/groups.js';
+import { countAttempt } from './tries.js';
 import { haltGroup } from './halts.js';
 import { readTexts } from '../state/texts.js';
 import { addTo, deleteFrom } from '../../model/multimap.js';
@@ -468,6 +469,7 @@ export function endAttempt(
       outcome,
       reason: attempt.reason,
     });
+  countAttempt(context, task, attempt);
   if (task.status.inProgress) keepLog(state, task, attempt, result);
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
@@ -667,6 +669,7 @@ export function finishTask(
     outcome: finalState,
     handler: run.type === 'handler' ? run.name : null,
     queue: task.schedulingClass.queue,
+    group: task.own.group,
     ranMs,
   });
   const owner = links?.owner && state.tasks.get(links.owner);

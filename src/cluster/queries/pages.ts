@@ -23,6 +23,8 @@ export interface TaskQuery {
   readonly kind: KindFilter;
   readonly serviceId: string | null;
   readonly state: TaskState | null;
+  /** Only retrying tasks are wanted. This selects an index, and `matches` does not check it. */
+  readonly isRetrying?: boolean;
   readonly nodeId: string | null;
   readonly handler: string | null;
   readonly queue: string | null;
@@ -126,7 +128,7 @@ export function filterHashes({ handler, key, label }: TaskQuery): number[] {
 
 /**
  * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by
- * unique key, by kind, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
+ * unique key, by kind, as retrying, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
  * submission or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks,
  * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts). Ignores `text`.
  */
@@ -173,6 +175,12 @@ export function listFromIndex(
   )
     return page;
   if (filter.handler !== null && !hasHandler(state, filter)) return page;
+  const retrying = filter.isRetrying === true ? findRetryingSets(state, filter) : null;
+  if (retrying !== null) {
+    for (const tasks of retrying)
+      for (const task of newestFirst ? [...tasks].reverse() : tasks) add(task);
+    return page;
+  }
   if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
     return null;
   for (const node of state.nodes.values())
@@ -180,6 +188,19 @@ export function listFromIndex(
       for (const task of node.assigned.values()) add(task);
   for (const task of state.revoked) add(task);
   return page;
+}
+
+/** Each page visits all tasks of an index. With more of them, a scan of the records is cheaper. */
+const MAX_INDEXED_TASKS = 20_000;
+
+/** The retrying tasks of each queue that the filter allows, or null if they are too many. */
+function findRetryingSets({ queues }: ClusterState, { queue, scope }: TaskQuery) {
+  const sets = [...queues.byName.values()]
+    .filter(
+      ({ name, retrying }) => retrying.size > 0 && name === (queue ?? name) && inScope(scope, name),
+    )
+    .map(({ retrying }) => retrying);
+  return sets.reduce((sum, { size }) => sum + size, 0) <= MAX_INDEXED_TASKS ? sets : null;
 }
 
 function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): boolean {

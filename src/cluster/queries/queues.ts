@@ -48,11 +48,17 @@ export function queueView(
     pendingReasons:
       queue === undefined ? NO_REASONS : countReasons(state, queue, nowMs, isFeasible),
     backlog: queue?.due.size ?? 0,
+    retrying: queue?.retrying.size ?? 0,
+    delayed: queue === undefined ? 0 : countDelayed(queue),
     oldestDueAgeMs: Math.max(0, Math.round(nowMs - (queue?.due.oldestAt ?? nowMs))),
     groups: queue?.groups.size ?? 0,
     ...(queue !== undefined && queue.halts.size > 0 && { halted: describeHalts(queue) }),
   };
 }
+
+/** The tasks that wait for their start time, or that their handlers have postponed. */
+export const countDelayed = ({ counts }: QueueEntry): number =>
+  counts.scheduled + counts.backoff - counts.retryBackoff;
 
 const MAX_LISTED_HALTS = 20;
 

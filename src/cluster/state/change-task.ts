@@ -19,6 +19,7 @@ import { findRemains } from './finished.js';
 import type { TaskId } from '../../model/ids.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
+import { updateRetrying } from './queues/retrying.js';
 import { diskBytes, statusBytes, taskBytes, droppableBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
 import { historyBytes } from '../../model/stored-history.js';
@@ -43,6 +44,7 @@ export function createEntry(state: ClusterState, task: FullTask): TaskEntry {
   state.uniqueKeys.acquire(entry);
   countTask(state, entry, 1);
   state.histories.onAdded(entry);
+  updateRetrying(state, entry);
   return entry;
 }
 
@@ -87,6 +89,7 @@ export function changeTask(
   state.tasks.markDirty(task);
   packBudget?.add(task);
   state.deadlines.update(task);
+  updateRetrying(state, task);
   if (status.state === before) return;
   countStateChange(state, task, before);
   state.recorder.recordTask(task, before);

@@ -242,11 +242,17 @@ export interface QueueEntry extends LimitedEntry {
   readonly ungrouped: GroupTurn;
   /** The halts of each group that has some, in the group's order. They outlast its GroupEntry. */
   readonly halts: Map<string, Heap<HaltEntry>>;
-  /** `scheduled`, `backoff` and `suspended` are part of `pending`. */
+  /**
+   * `scheduled`, `backoff` and `suspended` are part of `pending`. `retryBackoff` is the part of
+   * `backoff` that follows a failure, and not a postponement.
+   */
   readonly counts: Record<
-    'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff' | 'suspended',
+    'pending' | 'assigned' | 'running' | 'scheduled' | 'backoff' | 'suspended' | 'retryBackoff',
     number
   >;
+  /** Its jobs that wait for a retry (queues/retrying.ts), and how many of them each group has. */
+  readonly retrying: Set<TaskEntry>;
+  readonly retryingByGroup: Map<string, number>;
   /** The pending tasks that wait neither for a time nor for another task. */
   readonly due: WaitTimes;
   readonly classes: Set<SchedulingClass>;

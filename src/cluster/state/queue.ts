@@ -10,6 +10,7 @@ import type {
   QueueEntry,
 } from './entries.js';
 import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
+import { awaitsRetry } from '../../model/attempts.js';
 import type { ClusterTime } from '../../model/time.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { countDue, ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
@@ -187,12 +188,18 @@ export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): vo
   if (queueEntry.classes.size === 0) queues.touched.add(queueEntry);
 }
 
+function countDelayed(counts: QueueEntry['counts'], task: TaskEntry, sign: 1 | -1): void {
+  const reason = delayReason(task);
+  counts[reason] += sign;
+  if (reason === 'backoff' && awaitsRetry(task)) counts.retryBackoff += sign;
+}
+
 /** Adds a pending task to its queue. Returns whether it may be placed now. */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   const { schedulingClass, lane } = task;
   const { counts, due } = schedulingClass.queueEntry;
   if (dueAt(task) > nowMs) {
-    counts[delayReason(task)]++;
+    countDelayed(counts, task, 1);
     task.queued = 'delayed';
     queues.delayed.push(task);
     return false;
@@ -237,7 +244,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
   // A blocked task is in no queue (unique-keys.ts).
   if (queued === 'blocked') return;
   if (queued === 'delayed') {
-    queueEntry.counts[delayReason(task)]--;
+    countDelayed(queueEntry.counts, task, -1);
     queues.delayed.remove(task.heapIndex);
     return;
   }

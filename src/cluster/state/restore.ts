@@ -10,6 +10,7 @@ import {
   restoreFinished,
 } from './finished.js';
 import { indexQueues } from './queues/queue-table.js';
+import { updateRetrying } from './queues/retrying.js';
 import { type ClusterState, createState } from './state.js';
 
 /** The records that a restart reads, in this order. */
@@ -43,6 +44,10 @@ export class StateRestorer {
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
     for (const node of this.#state.nodes.values()) linkServices(this.#state, node);
+    for (const id of this.#state.histories.stepRetries.keys()) {
+      const task = this.#state.tasks.get(id);
+      if (task !== undefined) updateRetrying(this.#state, task);
+    }
     indexQueues(this.#state.queues, this.#state.nowMs);
     return this.#state;
   }

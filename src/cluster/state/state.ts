@@ -2,7 +2,7 @@ import type { PackBudget } from './pack-budget.js';
 import { Services } from './services.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import { NodeHealth } from './health.js';
-import type { StopCause } from '../../model/attempts.js';
+import type { StopCause, TryOutcome } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Retention } from './event-log.js';
 import { AttemptLogs } from './history/attempt-logs.js';
@@ -182,7 +182,15 @@ export type ClusterEvent =
       readonly outcome: 'succeeded' | 'failed' | 'cancelled';
       readonly handler: string | null;
       readonly queue: string;
+      readonly group: string;
       readonly ranMs: number | null;
+    }
+  /** For the rate of failed attempts (commands/tries.ts). A job that succeeds has only `finished`. */
+  | {
+      readonly type: 'tried';
+      readonly queue: string;
+      readonly group: string;
+      readonly outcome: TryOutcome;
     }
   /** Only for jobs. */
   | {

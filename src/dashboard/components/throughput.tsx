@@ -46,8 +46,8 @@ export const ChartSection = ({
   </Section>
 );
 
-/** The chart of finished tasks, of one queue or all. */
-export function FinishedTasks({
+/** The charts of finished tasks and of attempts, for one queue or all. */
+export function Outcomes({
   queue,
   range,
 }: {
@@ -60,24 +60,49 @@ export function FinishedTasks({
     POLL_MS,
   );
   return (
-    <div class="finished">
-      {response === null ? <ErrorMessage error={error} /> : <Chart throughput={response} />}
-    </div>
+    <>
+      <div class="finished">
+        <h3>Finished tasks</h3>
+        {response === null ? (
+          <ErrorMessage error={error} />
+        ) : (
+          <Chart throughput={response} of="tasks" />
+        )}
+      </div>
+      <div class="finished">
+        <h3>
+          Attempts <small>including retries, and failed tries of steps</small>
+        </h3>
+        {response?.attempts !== undefined && <Chart throughput={response} of="attempts" />}
+      </div>
+    </>
   );
 }
 
 const formatSum = ({ values }: BarSeries): string =>
   count(values.reduce((sum: number, each) => sum + (each ?? 0), 0));
 
-function Chart({ throughput }: { readonly throughput: Throughput }) {
+function Chart({
+  throughput,
+  of,
+}: {
+  readonly throughput: Throughput;
+  readonly of: 'tasks' | 'attempts';
+}) {
   const { startAt, intervalMs, completeSince } = throughput;
   const series = useMemo(
     () =>
-      (['failed', 'succeeded', 'cancelled'] as const).map((kind) => ({
-        kind,
-        label: kind,
-        values: throughput[kind],
-      })),
+      of === 'tasks'
+        ? (['failed', 'succeeded', 'cancelled'] as const).map((kind) => ({
+            kind,
+            label: kind,
+            values: throughput[kind],
+          }))
+        : (['failed', 'succeeded'] as const).map((kind) => ({
+            kind,
+            label: kind,
+            values: throughput.attempts?.[kind] ?? [],
+          })),
     [throughput],
   );
   const isGap = (interval: number): boolean =>
@@ -86,7 +111,7 @@ function Chart({ throughput }: { readonly throughput: Throughput }) {
   return (
     <>
       <BarChart
-        label="Finished tasks over time"
+        label={of === 'tasks' ? 'Finished tasks over time' : 'Attempts over time'}
         unit="count"
         {...{ startAt, intervalMs, series, isGap }}
       />

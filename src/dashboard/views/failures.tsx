@@ -52,7 +52,10 @@ export function Failures({ query, role, scope }: ViewProps) {
           Your token is limited to {scope?.join(', ')}, so it cannot see the failures of {queue}.
         </p>
       ) : (
-        <Groups key={address} filter={filter} caller={{ role, scope }} />
+        <>
+          <RetryingGroups key={`retrying ${address}`} filter={filter} />
+          <Groups key={address} filter={filter} caller={{ role, scope }} />
+        </>
       )}
     </>
   );
@@ -108,6 +111,35 @@ function canRetry(caller: Caller, { kind, what, queues }: ErrorGroup): boolean {
   if (kind === null || kind === 'instance') return false;
   const run = kind === 'handler' ? { type: kind, name: what } : { type: kind };
   return queues.some(({ name }) => describeRunDenial(caller, name, run) === null);
+}
+
+/** Fewer than of the failed tasks, which must stay within reach below them. */
+const RETRYING_GROUPS_PER_PAGE = 5;
+
+/** The latest errors of the tasks that wait for a retry. Nothing if there are none. */
+function RetryingGroups({ filter: given }: { readonly filter: Filter }) {
+  const filter = useMemo(() => ({ ...given, state: 'retrying' }), [given]);
+  const { found, error } = useErrorGroups(filter);
+  const [shown, setShown] = useState(RETRYING_GROUPS_PER_PAGE);
+  if (found === null || found.count === 0) return <ErrorMessage error={error} />;
+  const { groups, count, isComplete, axis } = found;
+  return (
+    <div class="retrying-groups">
+      <p class="quiet">
+        {isComplete ? '' : 'At least '}
+        {pluralize(count, 'task is', 'tasks are')} waiting for a retry. These are their latest
+        errors, in {pluralize(groups.length, 'group')}.
+      </p>
+      {groups.slice(0, shown).map((group) => (
+        <Group key={group.fingerprint} group={group} filter={filter} axis={axis} retry={null} />
+      ))}
+      {groups.length > shown && (
+        <button type="button" onClick={() => setShown(shown + GROUPS_PER_PAGE)}>
+          Show more errors of retrying tasks
+        </button>
+      )}
+    </div>
+  );
 }
 
 function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {

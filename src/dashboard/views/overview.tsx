@@ -6,13 +6,13 @@ import type { ViewProps } from '../view-props.js';
 import { type Figure, FigureList } from '../components/figure.js';
 import { QueueTable } from '../components/queues/table.js';
 import { can } from '../rights.js';
-import { ChartSection, FinishedTasks, readRange } from '../components/throughput.js';
+import { ChartSection, Outcomes, readRange } from '../components/throughput.js';
 import { NodeGrid } from '../components/node-grid.js';
 import { Section, State, TaskLink, PageLink } from '../components/common.js';
 import { formatTime, count, pluralize, describeEvent, capitalize } from '../text.js';
 import { type Column, Table } from '../components/table.js';
-import { PENDING_CONDITIONS } from '../../model/task-condition.js';
-import { countConditions, toPendingFilter } from '../conditions.js';
+import { CONDITIONS } from '../../model/task-condition.js';
+import { countConditions, toListFilter } from '../conditions.js';
 
 const MAX_EVENTS = 6;
 const total = (counts: readonly number[]): number => counts.reduce((sum, each) => sum + each, 0);
@@ -31,8 +31,10 @@ export function OverviewPage(props: ViewProps) {
       </Section>
       <Figures overview={overview} />
       <UrgentQueues {...props} />
-      <ChartSection title="Finished tasks" path={[]} query={query}>
-        <FinishedTasks range={readRange(query)} />
+      <ChartSection title="History" path={[]} query={query}>
+        <div class="charts">
+          <Outcomes range={readRange(query)} />
+        </div>
       </ChartSection>
       {scope === undefined && (
         <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes.degraded?.length ?? 0)}>
@@ -88,16 +90,17 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
   const { paused } = queues.pending;
   const notes = {
     backlog: paused > 0 ? `due, ${count(paused)} paused` : 'due, not started',
+    retrying: 'after a failure',
     delayed: 'due later',
     suspended: 'by their handlers',
     blocked: 'by other tasks',
   };
-  const waiting = PENDING_CONDITIONS.map(
+  const waiting = CONDITIONS.map(
     (each): Figure<number> => [
       capitalize(each),
       notes[each],
       countConditions(queues)[each],
-      linkTo(['tasks'], { state: 'pending', pendingReason: toPendingFilter(each) }),
+      linkTo(['tasks'], toListFilter(each)),
     ],
   );
   const hour =

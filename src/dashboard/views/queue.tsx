@@ -5,7 +5,7 @@ import { ErrorMessage } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
 import { OutOfScope } from '../components/out-of-scope.js';
 import { QueueActions } from '../components/queues/actions.js';
-import { Cause, Settings, TaskCounts } from '../components/queues/details.js';
+import { Cause, Failing, Settings, TaskCounts } from '../components/queues/details.js';
 import { History } from '../components/queues/history.js';
 import { LimitsDialog } from '../components/queues/limits-dialog.js';
 import {
@@ -53,6 +53,7 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
               This queue has no tasks. Any name is a queue, so check its spelling.
             </p>
           )}
+          <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
           <Figures queue={queue} />
           <History queue={id} query={query} />
@@ -74,13 +75,21 @@ function Figures({ queue }: { readonly queue: QueueView }) {
   const window = recent === undefined ? '' : `in ${formatWindow(recent)}`;
   const running = linkTo(['tasks'], { queue: name, state: 'running' });
   const due = linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' });
+  const failures = linkTo(['failures'], { queue: name });
   const rows: Figure<string>[] = [
     ['Running', 'or assigned to a node', count(countRunning(queue)), running],
     ['Backlog', 'due, not started', count(backlog), due],
+    [
+      'Retrying',
+      'after a failure',
+      count(queue.retrying ?? 0),
+      linkTo(['tasks'], { queue: name, state: 'retrying' }),
+    ],
     ['Longest wait', 'in the backlog', backlog === 0 ? NONE : duration(oldestDueAgeMs)],
     ['Mean wait', window, recent?.meanWaitMs == null ? NONE : duration(recent.meanWaitMs)],
     ['Finished per minute', window, formatPerMinute(recent)],
-    ['Failure rate', window, formatFailureRate(recent), linkTo(['failures'], { queue: name })],
+    ['Failed attempts', window, formatFailureRate(recent?.attemptFailureRate), failures],
+    ['Failure rate', window, formatFailureRate(recent?.failureRate), failures],
   ];
   return <FigureList rows={rows} />;
 }

@@ -121,6 +121,12 @@ function Notices({ task }: PartProps) {
           {stopping}
         </p>
       )}
+      {task.retrying?.step != null && (
+        <p class="task-notice">
+          The step {task.retrying.step} has failed, and will be tried again:{' '}
+          <span class="error">{task.retrying.error}</span>
+        </p>
+      )}
       {isWorkflow(task) && (
         <p class="task-notice">
           This is a workflow or an array. <a href={linkTo(['workflows', task.id])}>See its tasks</a>

@@ -7,6 +7,8 @@ import type { Preemptor } from '../../model/preemption.js';
 type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 
 export const MAX_NAMED_PREEMPTORS = 100;
+/** Further queues share one label in the metrics. */
+export const MAX_QUEUE_LABELS = 100;
 
 /**
  * Counts over all leaderships of this process. A finished task is counted by the manager that led
@@ -15,6 +17,8 @@ export const MAX_NAMED_PREEMPTORS = 100;
  */
 export class LeaderCounts {
   readonly ends = new OutcomeCounts({ succeeded: 0, failed: 0, cancelled: 0 });
+  /** By queue: attempts and tries of steps (cluster/commands/tries.ts). */
+  readonly attempts = new OutcomeCounts({ succeeded: 0, failed: 0 }, MAX_QUEUE_LABELS);
   readonly waitSeconds = new Histogram(
     'task_wait_duration_seconds',
     'Time from when a task could run until it was assigned to a node, for each attempt',
@@ -47,7 +51,12 @@ export class LeaderCounts {
   }
 
   /** Called once for each task. */
-  finished({ kind, outcome, handler, ranMs }: Omit<Finished, 'type' | 'taskId' | 'queue'>): void {
+  finished({
+    kind,
+    outcome,
+    handler,
+    ranMs,
+  }: Omit<Finished, 'type' | 'taskId' | 'queue' | 'group'>): void {
     if (kind === 'workflow') this.workflows[outcome]++;
     if (kind !== 'job') return;
     this.ends.count(outcome, handler);

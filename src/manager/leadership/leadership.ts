@@ -198,7 +198,15 @@ export class Leadership implements ControllerContext {
         return;
       case 'finished':
         this.host.counts.finished(event);
+        if (event.outcome === 'succeeded' && event.ranMs !== null && isJob(event))
+          this.host.counts.attempts.count('succeeded', event.queue);
         this.waitSets.onTask(event.taskId, event.type);
+        return;
+      case 'tried':
+        this.host.counts.attempts.count(
+          event.outcome === 'succeeded' ? 'succeeded' : 'failed',
+          event.queue,
+        );
         return;
       case 'attemptFailed':
         this.nodeFailures.add(event, this.host.state);
@@ -376,7 +384,7 @@ export class Leadership implements ControllerContext {
     return {
       ...view,
       bottleneck: findBottleneck(state, view, nowMs, pausedBy),
-      recent: this.host.recorder.summarize(name, nowMs),
+      ...this.host.recorder.describe(state, name, nowMs),
     };
   }
 

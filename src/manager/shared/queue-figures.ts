@@ -14,6 +14,9 @@ export const createFigures = () => ({
   succeeded: 0,
   failed: 0,
   cancelled: 0,
+  /** Attempts and tries of steps (cluster/commands/tries.ts). */
+  succeededAttempts: 0,
+  failedAttempts: 0,
 });
 /** What one queue did in one period. */
 export type Figures = ReturnType<typeof createFigures>;
@@ -29,6 +32,8 @@ export function addFigures(sum: Figures, added: Readonly<Figures>): void {
   sum.succeeded += added.succeeded;
   sum.failed += added.failed;
   sum.cancelled += added.cancelled;
+  sum.succeededAttempts += added.succeededAttempts;
+  sum.failedAttempts += added.failedAttempts;
 }
 
 /** The figures of all queues in one period. Those of a queue are either exact or unknown. */
@@ -86,7 +91,11 @@ export class Bucket {
     const trimmed = new Bucket();
     if (this.#others !== null) addFigures(trimmed.#getOthers(), this.#others);
     const sorted = [...this.#byQueue].sort(
-      ([, a], [, b]) => b.backlog - a.backlog || b.failed - a.failed || b.started - a.started,
+      ([, a], [, b]) =>
+        b.backlog - a.backlog ||
+        b.failed - a.failed ||
+        b.failedAttempts - a.failedAttempts ||
+        b.started - a.started,
     );
     for (const [name, figures] of sorted)
       addFigures(trimmed.size < size ? trimmed.getOrCreate(name) : trimmed.#getOthers(), figures);

@@ -1,11 +1,13 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
-import { lastClockSegment } from '../../model/dates.js';
+import { lastClockSegment, toWallTime } from '../../model/dates.js';
 import { isJob } from '../../model/kind.js';
 import { MAX_QUEUES } from '../../model/queue.js';
 import type { Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { QueueHistory, Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
 import type { QueueActivityView } from '../../protocol/schemas/queues.js';
+import type { TryOutcome } from '../../model/attempts.js';
+import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.js';
 import { addFigures, Bucket, createFigures, type Figures } from './queue-figures.js';
 
 /** How often the backlog is sampled. The interval of each range is a multiple of it. */
@@ -23,6 +25,7 @@ export const RANGES = {
   '24h': { intervalMs: 900_000, intervals: 96 },
 } as const satisfies Record<ThroughputRange, Range>;
 const RECENT: Range = { ...RANGES['1h'], intervals: 5 };
+const FAILING: Range = { intervalMs: SAMPLE_MS, intervals: FAILING_WINDOW_MS / SAMPLE_MS };
 /** A rate over a shorter time would be mostly chance. */
 const MIN_RATE_WINDOW_MS = 5000;
 
@@ -51,11 +54,17 @@ export class QueueRecorder {
     Object.values(RANGES).map(({ intervalMs }) => [intervalMs, new Map()]),
   );
 
+  /** For at most MAX_QUEUES queues. */
+  readonly #trends = new Map<string, FailureTrend>();
+  /** The time of the batch that is being applied. */
+  #nowMs: ClusterTime = 0;
+
   /**
    * Closes the periods before `nowMs`. The state must have been as it is now since the last call
    * and its batch, so call this before each batch is applied. PERF: O(queues) once per period.
    */
   advance(state: ClusterState, nowMs: ClusterTime): void {
+    this.#nowMs = nowMs;
     const closedAt = this.#openedAt + SAMPLE_MS;
     if (nowMs < closedAt) return;
     this.#openedAt = Math.floor(nowMs / SAMPLE_MS) * SAMPLE_MS;
@@ -84,8 +93,64 @@ export class QueueRecorder {
         if (event.ranMs === null) continue;
         figures.ran++;
         figures.ranMs += event.ranMs;
-      }
+        if (event.outcome === 'succeeded') this.#countTry(figures, event, 'succeeded');
+      } else if (event.type === 'tried')
+        this.#countTry(this.#open.getOrCreate(event.queue), event, event.outcome);
     }
+  }
+
+  #countTry(
+    figures: Figures,
+    { queue, group }: { readonly queue: string; readonly group: string },
+    outcome: TryOutcome,
+  ): void {
+    if (outcome === 'succeeded') figures.succeededAttempts++;
+    else figures.failedAttempts++;
+    let trend = this.#trends.get(queue);
+    if (trend === undefined) {
+      if (this.#trends.size >= MAX_QUEUES) this.#dropOldTrends();
+      trend = new FailureTrend();
+      this.#trends.set(queue, trend);
+    }
+    trend.add(outcome, group, this.#nowMs);
+  }
+
+  /** Nothing else limits the number of short-lived queues. A busy queue soon has its trend again. */
+  #dropOldTrends(): void {
+    for (const name of [...this.#trends.keys()].slice(0, MAX_QUEUES / 10))
+      this.#trends.delete(name);
+  }
+
+  /** Since when nearly all attempts of a queue fail (failure-trend.ts), or null if they do not. */
+  findFailingSince(state: ClusterState, name: string, nowMs: ClusterTime): ClusterTime | null {
+    const trend = this.#trends.get(name);
+    const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
+    const readWindow = (): Figures => {
+      const sum = createFigures();
+      for (const { buckets } of this.#select(FAILING, nowMs).intervals)
+        addQueue(sum, buckets, name);
+      return sum;
+    };
+    return trend?.isFailing(retrying, nowMs, readWindow) ? trend.since : null;
+  }
+
+  /** The failing queues, those that have failed for longest first. PERF: O(queues). */
+  listFailing(state: ClusterState, nowMs: ClusterTime): { name: string; since: ClusterTime }[] {
+    const failing: { name: string; since: ClusterTime }[] = [];
+    for (const name of this.#trends.keys()) {
+      const since = this.findFailingSince(state, name, nowMs);
+      if (since !== null) failing.push({ name, since });
+    }
+    return failing.sort((a, b) => a.since - b.since);
+  }
+
+  /** The fields of a QueueView that come from this record. */
+  describe(state: ClusterState, name: string, nowMs: ClusterTime) {
+    const since = this.findFailingSince(state, name, nowMs);
+    return {
+      recent: this.summarize(name, nowMs),
+      ...(since !== null && { failingSince: toWallTime(state.clockSegments, since) }),
+    };
   }
 
   /** What a queue did in the last five minutes, or since the last gap in its record. */
@@ -98,7 +163,8 @@ export class QueueRecorder {
       sum = createFigures();
       since = endAt;
     }
-    const { started, succeeded, failed, cancelled } = sum;
+    const { started, succeeded, failed, cancelled, failedAttempts, succeededAttempts } = sum;
+    const attempts = failedAttempts + succeededAttempts;
     const windowMs = Math.max(0, nowMs - since);
     const ended = succeeded + failed;
     return {
@@ -109,6 +175,8 @@ export class QueueRecorder {
       cancelled,
       perMinute: Math.round((ended * 600_000) / Math.max(MIN_RATE_WINDOW_MS, windowMs)) / 10,
       failureRate: ended === 0 ? null : failed / ended,
+      failedAttempts,
+      attemptFailureRate: attempts === 0 ? null : failedAttempts / attempts,
       meanWaitMs: mean(sum.waitedMs, started),
       maxWaitMs: started === 0 ? null : Math.round(sum.maxWaitMs),
     };
@@ -136,6 +204,10 @@ export class QueueRecorder {
       succeeded: sums.map(({ succeeded }) => succeeded),
       failed: sums.map(({ failed }) => failed),
       cancelled: sums.map(({ cancelled }) => cancelled),
+      attempts: {
+        succeeded: sums.map(({ succeededAttempts }) => succeededAttempts),
+        failed: sums.map(({ failedAttempts }) => failedAttempts),
+      },
     };
   }
 

@@ -22,6 +22,15 @@ export const ThroughputSchema = Type.Object(
     succeeded: Counts,
     failed: Counts,
     cancelled: Counts,
+    attempts: Type.Optional(
+      Type.Object(
+        { succeeded: Counts, failed: Counts },
+        {
+          description:
+            'How many attempts ended, including failed tries and successful retries of steps. Managers before 0.7.0 omit this',
+        },
+      ),
+    ),
   },
   { description: 'How many tasks finished in each interval, whatever the retention' },
 );
@@ -68,6 +77,15 @@ const QueueSummarySchema = Type.Object({
     { scheduled: Type.Integer(), backoff: Type.Integer(), suspended: Type.Integer() },
     { description: 'The tasks of `pending.delayed`, by their pending reason' },
   ),
+  retrying: Type.Optional(
+    Type.Object(
+      {
+        total: Type.Integer(),
+        backoff: Type.Integer({ description: 'Those that are part of `delayed.backoff`' }),
+      },
+      { description: 'The tasks that wait for the next try after a failed attempt or step' },
+    ),
+  ),
   listed: Type.Array(QueueViewSchema, {
     description: 'The ten most urgent, the most urgent first',
   }),
@@ -110,7 +128,7 @@ const FailureCounts = Type.Array(Type.Object({ name: Type.String(), count: Type.
   description: 'Most failures first',
 });
 
-/** Failed tasks with the same error, from one page. */
+/** Failed or retrying tasks with the same error, from one page. */
 export const ErrorGroupViewSchema = Type.Object({
   fingerprint: Type.String({ description: 'Identifies the group, in every page' }),
   what: Type.String({ description: 'The handler, or the name of the program or image' }),

@@ -52,6 +52,20 @@ const QueueActivitySchema = Type.Object(
     failureRate: Nullable(
       Type.Number({ description: 'failed / (succeeded + failed). Retried attempts do not count' }),
     ),
+    failedAttempts: Type.Optional(
+      Type.Integer({
+        description:
+          'Attempts that failed, timed out, were lost or were rejected, and failed tries of steps. Postponed ones do not count',
+      }),
+    ),
+    attemptFailureRate: Type.Optional(
+      Nullable(
+        Type.Number({
+          description:
+            'failedAttempts as a share of themselves, the attempts that succeeded, and the retries of steps that succeeded',
+        }),
+      ),
+    ),
     meanWaitMs: Nullable(Type.Integer({ description: 'From being due to being assigned' })),
     maxWaitMs: Nullable(Type.Integer()),
   },
@@ -72,6 +86,22 @@ export const QueueViewSchema = Type.Object({
   backlog: Type.Integer({
     description: 'Pending tasks that are due: paused + limit + capacity + nodeSlowed + noSuchNode',
   }),
+  retrying: Type.Optional(
+    Type.Integer({
+      description:
+        'Tasks that wait for the next try after a failed attempt or step. Each is also counted under its pending reason, or as running. Managers before 0.7.0 omit this',
+    }),
+  ),
+  delayed: Type.Optional(
+    Type.Integer({
+      description: 'Tasks that wait for their start time or were postponed, without retrying ones',
+    }),
+  ),
+  failingSince: Type.Optional(
+    Type.Number({
+      description: 'Only while nearly all of its attempts fail: when those failures began',
+    }),
+  ),
   oldestDueAgeMs: Type.Integer({
     description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',
   }),

@@ -298,6 +298,16 @@ export const TaskViewFields = {
 /** Present only where they apply. */
 const TaskLinksSchema = Type.Partial(
   Type.Object({
+    retrying: Type.Optional(
+      Type.Object(
+        {
+          step: Nullable(Type.String({ description: 'The step that has failed, if it was one' })),
+          error: Type.String(),
+          failedAt: Type.Number(),
+        },
+        { description: 'Only while the task waits for a retry: its latest failure' },
+      ),
+    ),
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
     parentId: Type.String({ description: 'For a workflow of children: the task that runs them' }),

@@ -114,6 +114,7 @@ export const WorkflowTaskSchema = Type.Object({
   id: Type.String(),
   state: Type.Union([TaskStateSchema, Type.Null()], { description: 'null if it was purged' }),
   pendingReason: PendingReason('Why it is pending. An array has none'),
+  retrying: Type.Optional(Type.Literal(true, { description: 'It waits for a retry' })),
   skipped: Type.Boolean({ description: 'It is `cancelled`, as there was no need to run it' }),
   allowed: Type.Boolean({ description: 'It has failed, and `allowFailure` covers that' }),
   joined: Nullable(Type.String({ description: 'The holder of its key, whose end it shares' })),
@@ -145,6 +146,9 @@ const WorkflowStageSchema = Type.Object({
   counts: Type.Object({ ...Counts, purged: Count }, { description: 'They add up to `size`' }),
   dependsOn: Type.Array(DependencyViewSchema, { description: 'Earlier stages of the graph' }),
   pendingReason: PendingReason('If all its unfinished tasks have the same. An array has none'),
+  retrying: Type.Optional(
+    Type.Literal(true, { description: 'All its unfinished tasks wait for a retry' }),
+  ),
   failedTask: Nullable(
     Type.String({ description: 'Its first task that has failed, and not because of another' }),
   ),

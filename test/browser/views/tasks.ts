@@ -80,7 +80,9 @@ async function checkRows(t: Test, page: Page): Promise<void> {
   await page.getByText('updates paused').waitFor();
   for (const [tab, ...ids] of [
     ['Backlog', 'due'],
-    ['Delayed', 'later', 'retrying'],
+    ['Retrying', 'retrying'],
+    ['Delayed', 'later'],
+    ['Succeeded', 'done'],
     ['Failed', 'refused'],
   ] as const) {
     await page.getByRole('link', { name: `${tab} ${ids.length}`, exact: true }).click();

@@ -20,15 +20,18 @@ const remove = (id: string): Command => ({ type: 'removeNode', nodeId: nodeId(id
 
 /** The events for the attempts of `busy()`. */
 const lostAttempts = (reason: string) =>
-  [...'abcd'].map((taskId) => ({
-    type: 'attemptFailed',
-    nodeId: 'n',
-    taskId,
-    queue: 'work',
-    work: 'handler work',
-    outcome: 'lost',
-    reason,
-  }));
+  [...'abcd'].flatMap((taskId) => [
+    {
+      type: 'attemptFailed',
+      nodeId: 'n',
+      taskId,
+      queue: 'work',
+      work: 'handler work',
+      outcome: 'lost',
+      reason,
+    },
+    { type: 'tried', queue: 'work', group: '', outcome: 'failedAgain' },
+  ]);
 
 t.test('every registration gets a new session, and sets labels and capacity', async (t) => {
   const c = new Cluster();

@@ -63,6 +63,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       outcome: 'succeeded',
       handler: 'work',
       queue: 'work',
+      group: '',
       ranMs: 5,
     },
   ]);

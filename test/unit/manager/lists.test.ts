@@ -160,6 +160,7 @@ t.test(
     let stepMs = 0;
     const read: string[] = [];
     const source: ListSource = {
+      findRetryCause: () => null,
       readPayload: readInline,
       readTexts: leader.replica.readTexts,
       storage: Object.assign(Object.create(storage) as typeof storage, {

@@ -305,3 +305,26 @@ t.test(
     t.same([...new Set(restarted.backlog.slice(0, -2))], [null], 'the downtime is a gap');
   },
 );
+
+t.test('a failing queue is shown only to its team, and still after a failover', async (t) => {
+  const { sim, call, submit, end } = await open(20, 3, { leaseMs: 600_000 });
+  await submit('pay', 12, { backoff: { delay: '1h' } });
+  await sim.elapse(500);
+  for (let at = 0; at < 12; at++) await end(`pay-${at}`, 'failed');
+  await sim.elapse(31_000);
+  const old = sim.leader;
+  sim.crash(old);
+  await sim.elapse(5000);
+  const read = async (caller: never) => {
+    const { alerts, queues } = await call(sim.leader, 'getOverview', {}, caller);
+    const query = { state: 'retrying' } as const;
+    const { groups } = await call(sim.leader, 'listFailures', { query }, caller);
+    const { tasks } = await call(sim.leader, 'listTasks', { query }, caller);
+    const failing = alerts
+      .filter(({ code }) => code === 'queueFailing')
+      .map(({ subject }) => subject);
+    return [failing, queues.retrying?.total, groups.length, tasks.length];
+  };
+  t.same(await read(team('pay')), [['pay'], 12, 1, 12]);
+  t.same(await read(team('other')), [[], 0, 0, 0]);
+});

@@ -28,6 +28,7 @@ import {
   readEntry,
 } from '../../state/history/records.js';
 import { dequeue } from '../../state/queue.js';
+import { updateRetrying } from '../../state/queues/retrying.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { enqueueUnlessBlocked } from '../../state/unique-keys.js';
 import { admitRetry, findClosedLimit } from './retry-limits.js';
@@ -76,7 +77,7 @@ export const isCancelled = (task: Task, { nonCancellable }: OpenWait): boolean =
 export const toOpenWait = (
   taskId: TaskId,
   index: number,
-  { entry, until = FOREVER, workflowId }: EntryRecord,
+  { entry, until = FOREVER, workflowId, isPostponed }: EntryRecord,
 ): OpenWait => ({
   taskId,
   index,
@@ -86,6 +87,7 @@ export const toOpenWait = (
   workflowId: workflowId ?? null,
   nonCancellable: entry.nonCancellable === true,
   ...(entry.kind === 'backoff' && entry.totalDelay !== undefined && { isPaced: true }),
+  ...(isPostponed && { isPostponed }),
 });
 
 /** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
@@ -97,6 +99,7 @@ export function openWait(
 ): OpenWait {
   const wait = toOpenWait(task.id, index, record);
   context.state.histories.addWait(wait);
+  updateRetrying(context.state, task);
   if (wait.kind === 'children') return wait;
   if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
   else if (wait.kind === 'wait') {

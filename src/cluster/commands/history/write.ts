@@ -20,6 +20,7 @@ import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
+import { countStepTry, isPostponement } from '../tries.js';
 import { submitChildren } from './children.js';
 import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
@@ -134,7 +135,10 @@ function storeEntry(
   const end = children
     ? { workflowId: children.id }
     : delay !== undefined && { delay, until: at + delay };
-  const record = { entry, at, ...end };
+  const isPostponed = kind === 'backoff' && isPostponement(context, task, entry);
+  if (!isPostponed) countStepTry(context, task, entry);
+  const isMarked = isPostponed && hasRule(context.state, 'postponedStepsMarked');
+  const record: EntryRecord = { entry, at, ...end, ...(isMarked && { isPostponed }) };
   append(context, task, record);
   if (kind === 'begin' || kind === 'children')
     changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });

@@ -1,7 +1,7 @@
 import type { TaskId } from '../../../model/ids.js';
-import { addTo, deleteFrom } from '../../../model/multimap.js';
+import { addTo, addToSum, deleteFrom } from '../../../model/multimap.js';
 import { FOREVER } from '../../../model/history.js';
-import type { HistoryHeader, OpenWait } from '../../../model/stored-history.js';
+import { type HistoryHeader, isStepRetry, type OpenWait } from '../../../model/stored-history.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatSeq } from '../../codec/records.js';
 import type { TaskEntry } from '../entries.js';
@@ -51,6 +51,8 @@ export class Histories {
   readonly children = new Map<TaskId, Set<TaskEntry>>();
   /** Those of them that were admitted into a full state. */
   readonly overdrafts = new Set<TaskEntry>();
+  /** For each task that has some, the number of its steps that have failed and wait for a retry. */
+  readonly stepRetries = new Map<TaskId, number>();
   /** PERF: most tasks have one wait, and a Map for it would take 180 bytes. */
   readonly #byTask = new Map<TaskId, Timer | Map<number, Timer>>();
   readonly #byWorkflow = new Map<TaskId, OpenWait>();
@@ -126,6 +128,7 @@ export class Histories {
     if (wait.workflowId !== null) this.#byWorkflow.set(wait.workflowId, wait);
     this.dirtyWaits.set(idOf(wait), wait);
     this.bytes += waitBytes(wait);
+    if (isStepRetry(wait)) addToSum(this.stepRetries, wait.taskId, 1);
   }
 
   #unindex({ wait, heapIndex, lineIndex = -1 }: Timer): void {
@@ -134,6 +137,7 @@ export class Histories {
     if (wait.workflowId !== null) this.#byWorkflow.delete(wait.workflowId);
     this.dirtyWaits.set(idOf(wait), null);
     this.bytes -= waitBytes(wait);
+    if (isStepRetry(wait)) addToSum(this.stepRetries, wait.taskId, -1);
   }
 
   #changeLine(id: string, change: (line: Heap<Timer>) => void): void {

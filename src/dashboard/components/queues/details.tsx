@@ -4,7 +4,7 @@ import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
 import { capitalize, formatDateTime, count, duration, pluralize } from '../../text.js';
-import { Section } from '../common.js';
+import { Ago, Section } from '../common.js';
 import { formatOptions } from '../../../model/options/option.js';
 import { QUEUE_ROWS } from '../../../model/options/queue.js';
 import { listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
@@ -23,6 +23,17 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   nodeSlowed: 'The page of that node shows its errors.',
   noSuchNode: 'The page of a pending task says what is missing.',
 };
+
+/** Nothing unless nearly all attempts of the queue fail. */
+export const Failing = ({ queue: { name, failingSince } }: { readonly queue: QueueView }) =>
+  failingSince === undefined ? null : (
+    <Section title="Nearly all attempts are failing">
+      <p>
+        The failures began <Ago at={failingSince} />.{' '}
+        <a href={linkTo(['failures'], { queue: name })}>Show the errors</a>
+      </p>
+    </Section>
+  );
 
 /** Why tasks wait, and what would help. Nothing if the queue keeps up. */
 export function Cause({

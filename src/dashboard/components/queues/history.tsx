@@ -5,7 +5,7 @@ import type { Query } from '../../router.js';
 import { formatDateTime } from '../../text.js';
 import { BarChart } from '../bar-chart.js';
 import { ErrorMessage } from '../common.js';
-import { ChartSection, FinishedTasks, POLL_MS, readRange } from '../throughput.js';
+import { ChartSection, Outcomes, POLL_MS, readRange } from '../throughput.js';
 
 const CHARTS = {
   backlog: { title: 'Backlog', note: 'highest', label: 'due', kind: 'pending' },
@@ -30,10 +30,7 @@ export function History({ queue, query }: { readonly queue: string; readonly que
             {history !== null && <Chart history={history} name={name} />}
           </div>
         ))}
-        <div>
-          <h3>Finished tasks</h3>
-          <FinishedTasks queue={queue} range={range} />
-        </div>
+        <Outcomes queue={queue} range={range} />
       </div>
       {history === null ? <ErrorMessage error={error} /> : <Gaps history={history} />}
     </ChartSection>

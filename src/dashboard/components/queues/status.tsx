@@ -11,8 +11,7 @@ export const formatPerMinute = (recent?: QueueActivityView): string =>
     ? NONE
     : count(recent.perMinute < 10 ? recent.perMinute : Math.round(recent.perMinute));
 
-export function formatFailureRate(recent?: QueueActivityView): string {
-  const rate = recent?.failureRate ?? null;
+export function formatFailureRate(rate: number | null = null): string {
   if (rate === null) return NONE;
   return rate > 0 && rate < 0.01 ? '<1%' : `${Math.round(rate * 100)}%`;
 }
@@ -37,6 +36,11 @@ export function QueueStatus({ queue }: { readonly queue: QueueView }) {
 
 function describe(queue: QueueView): readonly [kind: string, text: string] {
   const { bottleneck, recent, counts } = queue;
+  if (queue.failingSince !== undefined)
+    return [
+      'failed',
+      `nearly all attempts fail${bottleneck == null ? '' : `; ${bottleneck.detail}`}`,
+    ];
   if (bottleneck != null)
     return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
   if (isFailing(recent)) return ['failed', 'tasks fail'];

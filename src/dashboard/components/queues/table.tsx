@@ -13,15 +13,15 @@ import {
   NONE,
   QueueStatus,
 } from './status.js';
-import { countCondition, PENDING_CONDITIONS } from '../../../model/task-condition.js';
+import { CONDITIONS, countCondition } from '../../../model/task-condition.js';
 
 /** The title of each column of numbers, and its cell. */
 const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
   Running: (queue) => count(countRunning(queue)),
   ...Object.fromEntries(
-    PENDING_CONDITIONS.map((each) => [
+    CONDITIONS.map((each) => [
       capitalize(each),
-      ({ pendingReasons }: QueueView) => count(countCondition(pendingReasons, each)),
+      (queue: QueueView) => count(countCondition(queue, each)),
     ]),
   ),
   Wait: ({ backlog, oldestDueAgeMs, recent }) => {
@@ -29,7 +29,8 @@ const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
     return waitMs == null ? NONE : duration(waitMs);
   },
   'Per minute': ({ recent }) => formatPerMinute(recent),
-  'Failure rate': ({ recent }) => formatFailureRate(recent),
+  'Failed attempts': ({ recent }) => formatFailureRate(recent?.attemptFailureRate),
+  'Failure rate': ({ recent }) => formatFailureRate(recent?.failureRate),
 };
 
 /** Queues with their figures. On a small screen each row becomes a card. */
@@ -88,7 +89,8 @@ export function QueueTable({
       </table>
       <p>
         <small>
-          Wait is that of the oldest due task, or without a backlog the mean.
+          Wait shows how long the oldest due task has been waiting, or the average wait if there is
+          no backlog. The failure rate counts only tasks that have failed for good.
           {recent !== undefined && ` Means and rates cover ${formatWindow(recent)}.`}
         </small>
       </p>
@@ -114,7 +116,9 @@ const NOTHING = new Set(['0', '0%', NONE]);
 
 function Cell({ title, queue }: { readonly title: string; readonly queue: QueueView }) {
   const text = COLUMNS[title]?.(queue) ?? NONE;
-  const isHigh = title === 'Failure rate' && isFailing(queue.recent);
+  const isHigh =
+    (title === 'Failure rate' && isFailing(queue.recent)) ||
+    (title === 'Failed attempts' && queue.failingSince !== undefined);
   return (
     <td class={`number ${isHigh ? 'error' : NOTHING.has(text) ? 'quiet' : ''}`} data-title={title}>
       {text}

@@ -134,8 +134,12 @@ const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
   {
     title: 'State',
     class: 'wide',
-    cell: ({ state, skipped, pendingReason }) => (
-      <State of={skipped ? 'skipped' : getCondition({ state: state ?? 'purged', pendingReason })} />
+    cell: ({ state, skipped, pendingReason, retrying }) => (
+      <State
+        of={
+          skipped ? 'skipped' : getCondition({ state: state ?? 'purged', pendingReason, retrying })
+        }
+      />
     ),
   },
   {

@@ -41,13 +41,13 @@ export const stageLink = (workflowId: string, { id, type }: WorkflowStage): stri
 
 /** `tone` is a class of `.state`. */
 export function stageState(stage: WorkflowStage): { readonly tone: string; readonly word: string } {
-  const { counts, size, failedTask, startedAt, readyAt, pendingReason } = stage;
+  const { counts, size, failedTask, startedAt, readyAt, pendingReason, retrying } = stage;
   const unfinished = counts.pending + counts.running;
   const [[worst] = ['purged']] = listCounts(counts);
   if (unfinished > 0) {
     const unstarted = readyAt === null ? 'blocked' : 'pending';
     const state = counts.pending === size ? unstarted : 'running';
-    const word = getCondition({ state, pendingReason });
+    const word = getCondition({ state, pendingReason, retrying });
     return { tone: word, word };
   }
   // Only the cause of a failure is red, so that it stands out.

@@ -1,5 +1,5 @@
 import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
-import { Ago } from '../../components/common.js';
+import { Ago, State } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';
 import { count, pluralize } from '../../text.js';
@@ -22,17 +22,22 @@ export function Group({
 }) {
   const { fingerprint, what, code, output, frame, nodes, ids } = group;
   const isOnOneNode = group.count > 1 && nodes[0]?.count === group.count;
+  const isRetrying = filter.state === 'retrying';
+  // In a list of unfinished tasks, times and the node would mean the submit and the current attempt.
+  const listed = isRetrying
+    ? { ...filter, since: '', until: '', nodeId: '' }
+    : { ...filter, state: 'failed' };
   return (
-    <article class="error-group">
+    <article class={isRetrying ? 'error-group retrying' : 'error-group'}>
       <b class="total">
         {count(group.count)}
-        <span class="hidden"> failed</span>
+        {!isRetrying && <span class="hidden"> failed</span>}
       </b>
       <h2>
-        {what}{' '}
+        {what} {isRetrying && <State of="retrying" />}{' '}
         <small>
           last seen <Ago at={group.lastSeenAt} />
-          {group.count > 1 && (
+          {group.count > 1 && !isRetrying && (
             <>
               , first seen <Ago at={group.firstSeenAt} />
             </>
@@ -77,7 +82,7 @@ export function Group({
       <div class="buttons">
         <a href={linkTo(['tasks', ids[0] as string])}>{group.count > 1 ? 'Newest task' : 'Task'}</a>
         {group.count > 1 && fingerprint !== '' && (
-          <a href={linkTo(['tasks'], { ...filter, state: 'failed', fingerprint })}>All tasks</a>
+          <a href={linkTo(['tasks'], { ...listed, fingerprint })}>All tasks</a>
         )}
         {retry !== null && (
           <button type="button" onClick={retry}>

@@ -24,7 +24,7 @@ export interface FoundGroups {
 
 async function search(filter: Filter, rounds: number, signal: AbortSignal): Promise<FoundGroups> {
   const totals = new ErrorGroupTotals(Number.POSITIVE_INFINITY);
-  const query: QueryOf<'listFailures'> = toApiQuery(filter);
+  const query = toApiQuery(filter) as QueryOf<'listFailures'>;
   for (let requests = 1; ; requests++) {
     const { groups, cursor } = await callApi('listFailures', { query });
     for (const group of groups) totals.add(group);

@@ -8,7 +8,11 @@ import { clusterNow } from '../../text.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
 import { toRights, type Caller } from '../../rights.js';
-import { matchesPendingFilter, type PendingFilter } from '../../../model/task-condition.js';
+import {
+  isCondition,
+  matchesPendingFilter,
+  type PendingFilter,
+} from '../../../model/task-condition.js';
 import type { PendingReason } from '../../../model/queue.js';
 
 export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cursor'>;
@@ -109,6 +113,16 @@ export const canApply = (action: TaskAction, caller: Caller, task: TaskView): bo
 
 /** Narrows the filter to the states to which the action applies, with one filter for each. */
 export const narrow = (action: TaskAction, filter: Filter): Filter[] =>
+  isCondition(filter.state) ? narrowCondition(action, filter) : narrowState(action, filter);
+
+/** A condition has only unfinished tasks, and the API can combine it with a pending reason. */
+const narrowCondition = (action: TaskAction, filter: Filter): Filter[] =>
+  narrowState(action, { ...filter, state: 'pending' }).map((each) => ({
+    ...each,
+    ...(filter.state && { state: filter.state }),
+  }));
+
+const narrowState = (action: TaskAction, filter: Filter): Filter[] =>
   action.lists
     .filter(
       ({ state, pendingReason }) =>

@@ -4,7 +4,7 @@ import { Ago, PageLink } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import type { Bar, TimeRow } from '../../components/time-chart.js';
 import { preciseDuration } from '../../text.js';
-import { isFailure } from './facts.js';
+import { isFailure } from '../../../model/attempts.js';
 
 type Run = TaskView['attempts'][number];
 

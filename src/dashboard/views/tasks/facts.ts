@@ -1,6 +1,7 @@
 import type { Run, WorkflowRun } from '../../../model/model.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { capitalize, clusterNow, duration } from '../../text.js';
+import { isFailure } from '../../../model/attempts.js';
 import { REASON_NAMES } from '../../../model/task-condition.js';
 
 export const runOf = ({ run }: { readonly run: unknown }) => run as Run | WorkflowRun;
@@ -32,12 +33,16 @@ export function describeWait(task: TaskView): string | null {
   return `${what} ${remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now'}`;
 }
 
-export const isFailure = (outcome: string | null): boolean =>
-  outcome === 'failed' || outcome === 'timedOut' || outcome === 'lost' || outcome === 'rejected';
-
 /** The error of a finished task, or that of the attempt that an unfinished one repeats. */
-export function errorOf({ finishedAt, result, attempts, retriedAt }: TaskView): string | null {
+export function errorOf({
+  finishedAt,
+  result,
+  attempts,
+  retriedAt,
+  retrying,
+}: TaskView): string | null {
   if (finishedAt !== null) return result?.error ?? null;
+  if (retrying?.step != null) return `step ${retrying.step}: ${retrying.error}`;
   const last = attempts.findLast(({ outcome }) => outcome !== null);
   return last !== undefined && last.assignedAt >= retriedAt && isFailure(last.outcome)
     ? last.reason

@@ -5,28 +5,23 @@ import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from '
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
 import { capitalize, count } from '../../text.js';
 import type { CountTasks } from './total.js';
-import {
-  listReasons,
-  PENDING_CONDITIONS,
-  type PendingFilter,
-} from '../../../model/task-condition.js';
-import { formatReason, toPendingFilter } from '../../conditions.js';
+import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
+import { formatReason, toListFilter, toPendingFilter } from '../../conditions.js';
 
 /** The title of each value of `pendingReason`: a condition, followed by its reasons. */
 const PENDING_TITLES: Record<string, string> = Object.fromEntries(
   PENDING_CONDITIONS.flatMap((condition) => [
-    [toPendingFilter(condition), condition],
+    ...(condition === 'delayed' ? [] : [[toPendingFilter(condition), condition]]),
     ...listReasons(condition).map((reason) => [reason, formatReason(reason)]),
   ]),
 );
 
-const TABS: readonly (readonly [title: string, state?: string, pendingReason?: PendingFilter])[] = [
-  ['All'],
-  ...PENDING_CONDITIONS.map(
-    (each) => [capitalize(each), 'pending', toPendingFilter(each)] as const,
-  ),
-  ['Running', 'running'],
-  ['Failed', 'failed'],
+const TABS: readonly (readonly [title: string, filter: Filter])[] = [
+  ['All', {}],
+  ...CONDITIONS.map((each) => [capitalize(each), toListFilter(each)] as const),
+  ['Running', { state: 'running' }],
+  ['Succeeded', { state: 'succeeded' }],
+  ['Failed', { state: 'failed' }],
 ];
 
 /** Links to the most used states, which keep the other filters. */
@@ -38,7 +33,7 @@ export const StateTabs = ({
   readonly countTasks: CountTasks;
 }) => (
   <nav class="tabs" aria-label="Common lists">
-    {TABS.map(([title, state, pendingReason]) => {
+    {TABS.map(([title, { state, pendingReason }]) => {
       const total = countTasks(state, pendingReason);
       const isCurrent = state === filter.state && pendingReason === filter.pendingReason;
       return (
@@ -97,6 +92,8 @@ const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
 };
 const STATE_TITLES = {
   '': 'all',
+  retrying: 'retrying',
+  delayed: 'delayed',
   ...PENDING_TITLES,
   ...Object.fromEntries(STATES.map((state) => [state, state])),
   pending: 'pending, for any reason',

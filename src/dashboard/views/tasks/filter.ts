@@ -5,7 +5,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';
 import { KIND_FILTERS } from '../../../model/kind.js';
-import { PENDING_FILTERS } from '../../../model/task-condition.js';
+import { CONDITIONS, isCondition, PENDING_FILTERS } from '../../../model/task-condition.js';
 
 /** The filters in the address, with their titles. All but `schedule` are named as in the API. */
 export const FILTER_TITLES = {
@@ -70,7 +70,7 @@ const TIME: Rule = [
 const RULES: { readonly [Name in FilterName]: Rule } = {
   kind: oneOf(KIND_FILTERS),
   serviceId: NAME,
-  state: oneOf(STATES),
+  state: oneOf([...STATES, ...CONDITIONS]),
   pendingReason: oneOf(PENDING_FILTERS),
   text: atMost(256),
   queue: NAME,
@@ -107,7 +107,7 @@ export function findFilterError(filter: Filter): FilterError | null {
       };
   }
   const { state, pendingReason, since, until } = filter;
-  if (pendingReason !== undefined && state !== 'pending')
+  if (pendingReason !== undefined && state !== 'pending' && !isCondition(state))
     return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
   if (since !== undefined && until !== undefined && parseTime(since) > parseTime(until))
     return { name: 'until', message: 'Since is later than Until, so no task can match.' };

@@ -2,8 +2,8 @@ import type { Overview } from '../../../protocol/schemas/overview.js';
 import { callApi } from '../../api.js';
 import { useLoader } from '../../hooks.js';
 import type { Filter } from './filter.js';
-import { countCondition, PENDING_CONDITIONS } from '../../../model/task-condition.js';
-import { countConditions, toPendingFilter } from '../../conditions.js';
+import { type Condition, countCondition, isCondition } from '../../../model/task-condition.js';
+import { countConditions } from '../../conditions.js';
 
 const POLL_MS = 3000;
 
@@ -20,10 +20,12 @@ export function useTaskCounts(filter: Filter | null, { cluster, queues }: Overvi
   const { response: queue } = useLoader(readQueue, { id: isCounted ? name : undefined }, POLL_MS);
   if (!isCounted || (name !== undefined && queue === null)) return () => null;
   const reasons: Record<string, number> = { ...(queue?.pendingReasons ?? queues.delayed) };
-  for (const each of PENDING_CONDITIONS)
-    reasons[toPendingFilter(each)] =
-      queue === null ? countConditions(queues)[each] : countCondition(queue.pendingReasons, each);
+  const countIn = (condition: Condition): number =>
+    queue === null ? countConditions(queues)[condition] : countCondition(queue, condition);
+  reasons['backlog'] = countIn('backlog');
+  reasons['dependency'] = countIn('blocked');
   return (state, pendingReason) => {
+    if (isCondition(state)) return pendingReason === undefined ? countIn(state) : null;
     if (pendingReason !== undefined) return reasons[pendingReason] ?? null;
     return Object.entries(queue?.counts ?? cluster.tasks)
       .filter(([each]) => each === (state ?? each))

@@ -26,6 +26,7 @@ import {
   type TaskQuery,
   getTaskTime,
 } from '../../../cluster/queries/pages.js';
+import { findRetryCause, type RetryCause } from '../../../cluster/queries/retrying.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import { failureView, type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
@@ -33,7 +34,7 @@ import type { Clock } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
-import { getFingerprint, isRootFailure } from './failures/fingerprint.js';
+import { getFingerprint, isRootFailure, withRetryCause } from './failures/fingerprint.js';
 import { listStoredWords } from '../../../model/error-text.js';
 import { inScope } from '../../../model/scope.js';
 import { payloadContains } from '../../../shared/payload.js';
@@ -52,6 +53,7 @@ export interface ListSource {
   readonly live: () => ClusterState;
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
+  readonly findRetryCause: (id: TaskId) => RetryCause | null;
   readonly nowMs: () => number;
   /** Lets other work run. */
   readonly yieldLoop: () => Promise<void>;
@@ -62,6 +64,7 @@ export const createListSource = (replica: Replica, clock: Clock): ListSource => 
   live: () => replica.state,
   readPayload: replica.readPayload,
   readTexts: replica.readTexts,
+  findRetryCause: (id) => findRetryCause({ state: replica.state, lookup: replica.finished }, id),
   nowMs: () => clock.nowMs(),
   yieldLoop: async () => {
     await replica.work.resume('request');
@@ -77,7 +80,7 @@ export interface TaskPageOptions {
   /** Receives the matches in place of the page, which then stays empty. */
   readonly visit?: (task: Task) => void;
   readonly onlyUnfinished?: boolean;
-  /** Only the failed tasks of this error group. */
+  /** Only the failed tasks of this error group, or the retrying ones if the filter asks for those. */
   readonly fingerprint?: string | undefined;
   readonly limit: number;
   /** Null: unfinished tasks in submission order, then finished ones newest first. */
@@ -135,7 +138,11 @@ export async function readViewPage<View extends AnyView>(
     };
   }
   if (next.part === 'finished')
-    next = (state === null ? !options.onlyUnfinished : FINISHED.has(state))
+    next = (
+      state === null
+        ? !options.onlyUnfinished && !options.filter.isRetrying
+        : FINISHED.has(state)
+    )
       ? await scanFinished(source, page, next)
       : null;
   // Yield first, because building the response may take longer than the search did.
@@ -198,7 +205,7 @@ class Page<View extends AnyView = AnyView> {
     const { readPayload, readTexts } = this.#source;
     const read = (): FullTask => readTexts(task, scanned);
     if (!matches(filter, task, read) || accepts?.(task, read) === false) return;
-    if (fingerprint !== undefined && !isRootFailure(task)) return;
+    if (fingerprint !== undefined && !filter.isRetrying && !isRootFailure(task)) return;
     if (filter.text !== null) {
       this.#searchedBytes += expandedBytes(task);
       const { text } = filter;
@@ -207,7 +214,11 @@ class Page<View extends AnyView = AnyView> {
     }
     if (fingerprint !== undefined) {
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
-      if (getFingerprint(failureView(read(), readPayload)) !== fingerprint) return;
+      const failed = withRetryCause(
+        failureView(read(), readPayload),
+        this.#source.findRetryCause(task.id),
+      );
+      if (getFingerprint(failed) !== fingerprint) return;
     }
     if (visit !== undefined) {
       visit(task);

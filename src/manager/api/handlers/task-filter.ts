@@ -5,6 +5,7 @@ import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './task-options.js';
 import type { Scope } from '../../../model/scope.js';
+import { isCondition } from '../../../model/task-condition.js';
 import { getSelectedKind } from '../../../model/kind.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
@@ -19,6 +20,7 @@ export function taskFilter(
     kind: getSelectedKind(query),
     serviceId: query.serviceId ?? null,
     state: parseState(query),
+    isRetrying: query.state === 'retrying' || query.pendingReason === 'retrying',
     nodeId: nodeId ?? null,
     handler: handler ?? null,
     queue: queue ?? null,
@@ -38,6 +40,9 @@ export function taskFilter(
 }
 
 function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['state'] {
+  // A task can be running while one of its steps waits for a retry.
+  if (isCondition(state))
+    return state === 'retrying' && pendingReason === undefined ? null : 'pending';
   if (pendingReason === undefined) return state === 'unfinished' ? null : (state ?? null);
   if (state !== undefined && state !== 'pending' && state !== 'unfinished')
     throw fieldError(

@@ -7,6 +7,16 @@ import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED, type Task } from '../../../model/model.js';
 import { inScope } from '../../../model/scope.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { findRetryCause } from '../../../cluster/queries/retrying.js';
+import { isRetrying } from '../../../cluster/state/queues/retrying.js';
+import { toWallTime } from '../../../model/dates.js';
+import { summarizeError } from '../../../model/error-text.js';
+import {
+  isCondition,
+  matchesCondition,
+  matchesPendingFilter,
+} from '../../../model/task-condition.js';
+import type { QueryOf } from '../../../protocol/http.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, redactFor } from '../access/roles.js';
 
@@ -15,6 +25,21 @@ export function getPendingReason(replica: Replica, id: string): PendingReason {
   const scheduler = leadership?.placement.scheduler ?? null;
   // Falls back to `capacity`, because a listed task may have been assigned since it was read.
   return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
+}
+
+/** The test for what a query says about why tasks wait, or null if it says nothing about that. */
+export function createWaitTest(
+  replica: Replica,
+  { state, pendingReason }: Pick<QueryOf<'listTasks'>, 'state' | 'pendingReason'>,
+): ((task: Task) => boolean) | null {
+  if (pendingReason === undefined && !isCondition(state)) return null;
+  return ({ id, status }) => {
+    const reason = status.state === 'pending' ? getPendingReason(replica, id) : null;
+    const retries = isRetrying(replica.state, id);
+    if (isCondition(state) && !matchesCondition(state, reason, retries)) return false;
+    if (pendingReason === undefined) return true;
+    return reason !== null && matchesPendingFilter(pendingReason, reason, retries);
+  };
 }
 
 /** A task as this caller may see it. */
@@ -26,6 +51,13 @@ export function toTaskView(
   const { clockSegments } = replica.state;
   const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
   if (view.state === 'pending') view.pendingReason = getPendingReason(replica, view.id);
+  const cause =
+    view.finishedAt === null &&
+    findRetryCause({ state: replica.state, lookup: replica.finished }, toTaskId(view.id));
+  if (cause) {
+    const failedAt = toWallTime(clockSegments, cause.failedAt);
+    view.retrying = { step: cause.step, error: summarizeError(cause.error), failedAt };
+  }
   if (view.preemption?.by && !inScope(caller?.queues, view.preemption.by.queue))
     view.preemption = { ...view.preemption, by: null };
   // The view does not say what the members run, so only the manager can apply the rule.

@@ -14,7 +14,7 @@ import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { untilConsistent, DEFAULT_PAGE_SIZE, requireTask } from './reads.js';
 import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
-import { endsWait, getPendingReason, toTaskView } from './task-view.js';
+import { createWaitTest, endsWait, toTaskView } from './task-view.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 import { requireDuration, timeMs } from './task-options.js';
@@ -27,7 +27,6 @@ import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
-import { matchesPendingFilter } from '../../../model/task-condition.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;
 
@@ -73,13 +72,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         // One flush can release many waiting lists, so yield to keep them from all running at once.
         await listSource.yieldLoop();
       }
-      const { pendingReason } = query;
+      const accepts = createWaitTest(replica, query);
       const pageOptions: TaskPageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
-        ...(pendingReason && {
-          accepts: (task) =>
-            matchesPendingFilter(pendingReason, getPendingReason(replica, task.id)),
-        }),
+        ...(accepts && { accepts }),
         onlyUnfinished: query.state === 'unfinished',
         fingerprint: query.fingerprint,
         limit: query.limit ?? DEFAULT_PAGE_SIZE,

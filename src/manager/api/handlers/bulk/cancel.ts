@@ -1,4 +1,5 @@
 import { CancelOrder } from '../../../../cluster/queries/cancel-order.js';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
 import type { Task } from '../../../../model/model.js';
@@ -32,6 +33,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
         const { state } = task.status;
         if (tasks.get(task.id) !== task) return state === 'cancelled' ? 'changed' : 'skipped';
         if (query.state === 'pending' && state !== 'pending') return 'skipped';
+        if (query.isRetrying && !isRetrying(replica.state, task.id)) return 'skipped';
         return { type: 'cancel', taskId: task.id, reason, ...(force && { force }) };
       },
     });

@@ -6,12 +6,11 @@ import { canSee } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
-import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { type ListSource, readTaskPage, type TaskPageOptions } from '../list-tasks.js';
 import { taskFilter } from '../task-filter.js';
-import { matchesPendingFilter } from '../../../../model/task-condition.js';
+import { createWaitTest } from '../task-view.js';
 
 /** The counters of the state at the first call. Tasks that came later are not selected. */
 export interface Start {
@@ -66,17 +65,13 @@ export class Selection {
 
   /** Visits the matches that are in one of these states. A task may be visited twice. */
   async *visitMatches(states: readonly TaskState[], visit: Visit): Search {
-    const { ids, state, pendingReason, fingerprint } = this.#filter;
+    const { ids, state, fingerprint } = this.#filter;
     if (ids !== undefined) return yield* this.#visitIds(ids, states, visit);
     const { query, replica } = this;
     if (query.state !== null && !states.includes(query.state)) return;
-    const accepts = (task: Task, read: () => FullTask): boolean => {
-      if (!this.#hasSchedule(read)) return false;
-      if (pendingReason === undefined) return true;
-      const scheduler = replica.leadership?.placement.scheduler ?? null;
-      const reason = findPendingReason(replica.state, task.id, replica.clusterMs(), scheduler);
-      return reason !== null && matchesPendingFilter(pendingReason, reason);
-    };
+    const waits = createWaitTest(replica, this.#filter);
+    const accepts = (task: Task, read: () => FullTask): boolean =>
+      this.#hasSchedule(read) && waits?.(task) !== false;
     const options = { accepts, fingerprint, visit };
     // One scan finds all unfinished tasks, so that none is missed while it changes its state.
     if (states.includes('pending'))

@@ -8,9 +8,10 @@ import { createListSource, readViewPage, TIME_SLICE_MS } from '../list-tasks.js'
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
-import { describeFailure, getFingerprint, isRootFailure } from './fingerprint.js';
+import { describeFailure, getFingerprint, isRootFailure, withRetryCause } from './fingerprint.js';
 import { normalizeMessage } from './message.js';
-import type { Run } from '../../../../model/model.js';
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
+import type { Run, Task } from '../../../../model/model.js';
 
 /** The most tasks in one page. */
 const LIMIT = 1000;
@@ -18,20 +19,32 @@ const LIMIT = 1000;
 export function failureHandlers({ replica, clock }: HandlersOptions) {
   const source = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
+  /** The times and the node of the filter apply to a task's latest failure. */
+  const selectRetrying = ({ sinceMs, untilMs, nodeId, ...filter }: TaskQuery) => ({
+    filter: { ...ANY_TASK, ...filter },
+    accepts({ id }: Task): boolean {
+      const cause = source.findRetryCause(id);
+      if (cause === null || (nodeId !== null && cause.nodeId !== nodeId)) return false;
+      return cause.failedAt >= sinceMs && cause.failedAt <= untilMs;
+    },
+  });
   return implement({
     listFailures: async ({ query }, { caller }) => {
-      const { cursor, consistency, fingerprint, ...rest } = query;
+      const { cursor, consistency, fingerprint, state = 'failed', ...rest } = query;
       await untilConsistent(replica, consistency);
       const { queuedSeq, clockSegments } = replica.state;
+      const filter = taskFilter({ ...rest, state }, clockSegments, caller?.queues);
+      // Unfinished tasks may be listed in the order of their records, which must be on disk for that.
+      if (state === 'retrying' && consistency !== 'stale') await replica.flush();
       const listOptions = {
-        filter: taskFilter({ ...rest, state: 'failed' }, clockSegments, caller?.queues),
-        accepts: isRootFailure,
+        ...(state === 'failed' ? { filter, accepts: isRootFailure } : selectRetrying(filter)),
         fingerprint,
         limit: LIMIT,
         order: 'newest',
       } as const;
       const { tasks, next, lastScannedAt } = await readViewPage(
-        failureView,
+        (task, readPayload) =>
+          withRetryCause(failureView(task, readPayload), source.findRetryCause(task.id)),
         source,
         listOptions,
         parseCursor(replica, cursor),

@@ -1,6 +1,7 @@
 /** Decides which failures are the same error. docs/reference/task-errors.md describes the rule. */
 import { createHash } from 'node:crypto';
-import type { TaskSnapshot } from '../../../../cluster/queries/views.js';
+import type { RetryCause } from '../../../../cluster/queries/retrying.js';
+import type { FailureView, TaskSnapshot } from '../../../../cluster/queries/views.js';
 import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/error-text.js';
 import {
   type AttemptResult,
@@ -21,6 +22,19 @@ export type FailedTask = Pick<
 /** Only these are in error groups. A workflow or a dependent merely repeats the failure of another. */
 export const isRootFailure = (task: Task): boolean =>
   task.status.state === 'failed' && task.options.kind !== 'workflow' && getCause(task) === null;
+
+/** A retrying task as it would be if its latest failure had been final. Without a cause, the task itself. */
+export function withRetryCause(task: FailureView, cause: RetryCause | null): FailureView {
+  if (cause === null) return task;
+  const { step, error, errors, failedAt, nodeId } = cause;
+  return {
+    ...task,
+    nodeId,
+    finishedAt: failedAt,
+    attempts: step === null ? task.attempts : [],
+    result: { ...NO_RESULT, error: step === null ? error : `step ${step}: ${error}`, errors },
+  };
+}
 
 /** One error of a chain. */
 interface Link {

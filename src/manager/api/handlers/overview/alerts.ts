@@ -9,7 +9,7 @@ import { findDifferences } from '../../../shared/cluster-flags.js';
 import type { HandlersOptions } from '../options.js';
 import { toSummary } from '../services/views.js';
 import { computeImageVolumeAlerts } from './image-volume-alerts.js';
-import { computeQueueAlerts } from './queue-alerts.js';
+import { computeFailingQueueAlerts, computeQueueAlerts } from './queue-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
 import { computeProxyAlerts } from './proxy-alerts.js';
@@ -60,6 +60,7 @@ export function computeAlerts(
     ...(cluster.nodes.ready > 0
       ? computeUnschedulableAlerts(state, scope)
       : computeNoNodeAlerts(cluster.tasks.pending)),
+    ...computeFailingQueueAlerts(replica, scope),
     ...computeQueueAlerts(queues, cluster.paused),
     ...computeFailureAlerts(finished),
   ].sort(compareAlerts);

@@ -3,6 +3,8 @@ import { formatDuration } from '../../../../model/durations.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueView } from '../../../../protocol/schemas/queues.js';
 import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import type { Replica } from '../../../replica/replica.js';
 import { formatHalts } from '../../../leadership/queues/bottleneck.js';
 
 const MAX_NAMED_QUEUES = 3;
@@ -11,6 +13,26 @@ const warn = (code: AlertCode, text: string, queue: string | null = null): Alert
   createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
 const count = (value: number, one: string, many: string): string =>
   `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
+
+/** The queues in which nearly all attempts fail. A few are named, and the rest counted. */
+export function computeFailingQueueAlerts(replica: Replica, scope: Scope): Alert[] {
+  const { state, recorder } = replica;
+  const nowMs = replica.clusterMs();
+  const failing = recorder.listFailing(state, nowMs).filter(({ name }) => inScope(scope, name));
+  const alerts = failing.slice(0, MAX_NAMED_QUEUES).map(({ name, since }) => {
+    const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
+    const waiting =
+      retrying === 0 ? '' : `, and ${count(retrying, 'task is', 'tasks are')} waiting for a retry`;
+    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}. See the errors with: quorate failures --queue ${name}`;
+    return createAlert('queueFailing', name, text, `failures?queue=${encodeURIComponent(name)}`);
+  });
+  const more = failing.length - alerts.length;
+  if (more > 0) {
+    const text = `Nearly all attempts are failing in ${count(more, 'more queue', 'more queues')}.`;
+    alerts.push(createAlert('queueFailing', null, text, 'failures'));
+  }
+  return alerts;
+}
 
 /** The queues that are late, halted, full or paused. A few of each are named, and the rest counted. */
 export function computeQueueAlerts(

@@ -23,10 +23,13 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
   const reasons = { scheduled: 0, backoff: 0, suspended: 0 };
+  const retrying = { total: 0, backoff: 0 };
   for (const [name, queue] of queues.byName) {
     if (!inScope(scope, name)) continue;
     const { scheduled, backoff, suspended } = queue.counts;
     const delayed = scheduled + backoff + suspended;
+    retrying.total += queue.retrying.size;
+    retrying.backoff += queue.counts.retryBackoff;
     reasons.scheduled += scheduled;
     reasons.backoff += backoff;
     reasons.suspended += suspended;
@@ -38,7 +41,7 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
   const listed = first.map(
     (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
   );
-  return { total, late, pending, delayed: reasons, listed };
+  return { total, late, pending, delayed: reasons, retrying, listed };
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
@@ -49,7 +52,7 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number) {
   let late = 0;
   for (const name of collectQueueNames(state)) {
     if (!inScope(scope, name)) continue;
-    const rank = rankQueue(state, name, recorder.summarize(name, nowMs), nowMs);
+    const rank = rankQueue(state, name, recorder.describe(state, name, nowMs), nowMs);
     heap.push({ name, rank });
     if (rank[0] === Tier.late) late++;
   }
@@ -61,7 +64,17 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number) {
   return { first, total, late };
 }
 
-const Tier = { late: 7, halted: 6, full: 5, failing: 4, paused: 3, busy: 2, waiting: 1, idle: 0 };
+const Tier = {
+  late: 8,
+  down: 7,
+  halted: 6,
+  full: 5,
+  failing: 4,
+  paused: 3,
+  busy: 2,
+  waiting: 1,
+  idle: 0,
+};
 /** A tier, and a weight within it. Higher ones come first. */
 type Rank = readonly [number, number];
 
@@ -77,13 +90,14 @@ const isMoreUrgent = (a: Ranked, b: Ranked): boolean =>
 function rankQueue(
   state: ClusterState,
   name: string,
-  recent: QueueActivityView,
+  { recent, failingSince }: { readonly recent: QueueActivityView; readonly failingSince?: number },
   nowMs: ClusterTime,
 ): Rank {
   const queue = state.queues.byName.get(name);
   const waitMs =
     queue === undefined || isPaused(state.paused, name) ? 0 : longestWait(queue, nowMs);
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
+  if (failingSince !== undefined) return [Tier.down, queue?.retrying.size ?? 0];
   if (queue !== undefined && queue.halts.size > 0) return [Tier.halted, queue.halts.size];
   const pending = queue?.counts.pending ?? 0;
   if (queue !== undefined && isFull(queue)) return [Tier.full, pending];
@@ -112,5 +126,5 @@ function describeOnFollower(replica: Replica, name: string): QueueView {
   const nowMs = replica.clusterMs();
   const view = queueView(state, name, nowMs, (each) => scanNodes(state, each));
   const bottleneck = findBottleneck(state, view, nowMs, null);
-  return { ...view, bottleneck, recent: recorder.summarize(name, nowMs) };
+  return { ...view, bottleneck, ...recorder.describe(state, name, nowMs) };
 }

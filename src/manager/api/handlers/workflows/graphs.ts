@@ -1,3 +1,4 @@
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { collapse } from '../../../../cluster/queries/workflow-stages.js';
 import {
@@ -137,6 +138,7 @@ export class WorkflowGraphs {
         const member = readMember(reader, id, task, active);
         const pendingReason = getPendingReason(task);
         if (pendingReason !== null) member.pendingReason = pendingReason;
+        if (isRetrying(reader.state, id)) member.retrying = true;
         members.push(member);
         if (clock.nowMs() > deadline) break;
       }
@@ -240,6 +242,8 @@ function toStage(
     counts: isGroup ? counts : first.counts,
     dependsOn: Array.from(conditions, ([id, on]) => ({ id, on })),
     ...(pendingReason && otherReasons.length === 0 && { pendingReason }),
+    ...(unfinished.length > 0 &&
+      unfinished.every(({ retrying }) => retrying) && { retrying: true as const }),
     failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
     readyAt: pickTime(readyTimes, Math.min),
     startedAt: pickTime(timesOf('startedAt'), Math.min),

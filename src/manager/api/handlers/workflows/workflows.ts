@@ -1,3 +1,4 @@
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import {
   countActiveMembers,
@@ -190,6 +191,7 @@ export function workflowHandlers(options: HandlersOptions) {
           return {
             ...view,
             ...(pendingReason && { pendingReason }),
+            ...(isRetrying(state, id) && { retrying: true as const }),
             ...(matrix && { matrix: getCombination(matrix, index) }),
           };
         },

@@ -1,0 +1,32 @@
+/*
+ * A task is *retrying* from a failure until its next try begins. Either it is pending after a failed
+ * attempt, or one of its steps is in a backoff, during which the task may be running or suspended.
+ * So this is not a state or a pending reason, but an index beside them. It follows from the tasks
+ * and their waits, is not stored, and no outcome of `apply` depends on it.
+ */
+import { awaitsRetry } from '../../../model/attempts.js';
+import type { TaskId } from '../../../model/ids.js';
+import { addToSum } from '../../../model/multimap.js';
+import type { TaskEntry } from '../entries.js';
+import type { ClusterState } from '../state.js';
+
+/** Called after the status or the waits of a task have changed. */
+export function updateRetrying({ histories }: ClusterState, task: TaskEntry): void {
+  const { retrying, retryingByGroup, kind } = task.schedulingClass.queueEntry;
+  const isNow =
+    awaitsRetry(task) ||
+    (histories.stepRetries.size > 0 &&
+      task.status.finishedAt === null &&
+      histories.stepRetries.has(task.id));
+  // PERF: for a healthy queue, every change of every task ends here.
+  if (!isNow && retrying.size === 0) return;
+  if (kind !== 'job' || isNow === retrying.has(task)) return;
+  if (isNow) retrying.add(task);
+  else retrying.delete(task);
+  addToSum(retryingByGroup, task.own.group, isNow ? 1 : -1);
+}
+
+export function isRetrying({ tasks }: ClusterState, id: TaskId): boolean {
+  const task = tasks.get(id);
+  return task?.schedulingClass.queueEntry.retrying.has(task) === true;
+}

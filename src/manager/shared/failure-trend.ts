@@ -1,0 +1,75 @@
+/*
+ * When is a queue failing? Suppose that 300 webhooks go to ten receivers, one of which is dead. After
+ * a few seconds only the 30 deliveries to that receiver are left, and from then on every attempt of
+ * the queue fails. So the rate of failed attempts cannot tell this from an outage of all receivers.
+ * The difference is in the *news*: successes, and the first failure of each task or step.
+ *
+ * A queue is failing while all of this holds (docs/decisions/scheduling.md#failing-queues):
+ *
+ *   intense   at least 80% of its attempts of the last two minutes have failed. If there was none,
+ *             because the backoffs are long, its last attempt has failed and tasks are retrying
+ *   broad     most of its latest news were failures, and not just those of one group among several
+ *   lasting   at least ten attempts have failed, and the first of them at least 30 s ago
+ */
+import type { TryOutcome } from '../../model/attempts.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Figures } from './queue-figures.js';
+
+export const FAILING_WINDOW_MS = 120_000;
+const MIN_FAILURE_RATE = 0.8;
+const MIN_FAILURES = 10;
+const MIN_DURATION_MS = 30_000;
+/** With this weight, four failing tasks in a row are broad, and four successes end that. */
+const NEWS_WEIGHT = 1 / 6;
+const BROAD_SHARE = 0.5;
+/** Below this share the failures are over, and the next one begins a new incident. */
+const HEALTHY_SHARE = 0.1;
+/** After a restart of all managers the first failures are forgotten, and this many tasks stand in. */
+const MIN_RETRYING_WITHOUT_NEWS = 10;
+
+/** The latest outcomes of one queue. Its size is constant. */
+export class FailureTrend {
+  /** When the first of `#failures` happened. */
+  since: ClusterTime = 0;
+  #failures = 0;
+  #hasFailedLast = false;
+  /** The share of failures in the news, as a moving average. */
+  #share = 0;
+  /** The group of the last success, or null if none was seen. */
+  #succeededGroup: string | null = null;
+  /** The group of all first failures since that success. Empty if they have several, or no group. */
+  #failedGroup: string | null = null;
+
+  add(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
+    this.#hasFailedLast = outcome !== 'succeeded';
+    if (outcome === 'succeeded') {
+      this.#succeededGroup = group;
+      this.#failedGroup = null;
+      this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
+      if (this.#share === 0) this.#failures = 0;
+      return;
+    }
+    if (this.#failures++ === 0) this.since = nowMs;
+    if (outcome === 'failedAgain') return;
+    this.#share += (1 - this.#share) * NEWS_WEIGHT;
+    this.#failedGroup = (this.#failedGroup ?? group) === group ? group : '';
+  }
+
+  /** `readWindow` returns the queue's figures for FAILING_WINDOW_MS. It is rarely called. */
+  isFailing(retrying: number, nowMs: ClusterTime, readWindow: () => Figures): boolean {
+    if (this.#failures < MIN_FAILURES || nowMs - this.since < MIN_DURATION_MS) return false;
+    if (!this.#isBroad(retrying)) return false;
+    const { failedAttempts, succeededAttempts } = readWindow();
+    const ended = failedAttempts + succeededAttempts;
+    if (ended === 0) return this.#hasFailedLast && retrying > 0;
+    return failedAttempts >= MIN_FAILURE_RATE * ended;
+  }
+
+  #isBroad(retrying: number): boolean {
+    if (this.#succeededGroup === null)
+      return this.#share >= BROAD_SHARE || retrying >= MIN_RETRYING_WITHOUT_NEWS;
+    // The tasks of a receiver that hangs fail last, so they fill the news although the others work.
+    const isOneGroup = Boolean(this.#failedGroup) && this.#failedGroup !== this.#succeededGroup;
+    return this.#share >= BROAD_SHARE && !isOneGroup;
+  }
+}

@@ -26,8 +26,9 @@ rm -rf .out/base && mkdir -p .out/base
 git archive '$(BASE_REVISION)' | tar -x -C .out/base --exclude biome.json
 cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 endef
-# tap's default limit of 30 s per file is too short for slow machines.
-RUN_TESTS := TAP_TIMEOUT=400 node --test --test-reporter=./dist/test/reporter.js
+# tap's default limit of 30 s per file is too short for slow machines. With source maps, a failing
+# test names the line of its TypeScript source.
+RUN_TESTS := TAP_TIMEOUT=400 node --enable-source-maps --test --test-reporter=./dist/test/reporter.js
 
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
@@ -60,7 +61,7 @@ demo: build ## hash node_modules on a cluster while its leader and a worker are 
 	node dist/bench/demo/demo.js
 
 test: build ## run the quick tests (FILES='dist/test/unit/raft/*.test.js' selects files)
-	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node dist/test/run-groups.js dist/groups/*.test.js)
+	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node --enable-source-maps dist/test/run-groups.js dist/groups/*.test.js)
 
 test-file: $(NODE_MODULES) ## run FILE=test/unit/cluster/retry.test.ts on the sources as they are, without checking types
 	$(if $(FILE),,@echo 'error: name a test, as in FILE=test/unit/cluster/retry.test.ts' >&2; exit 2)
@@ -91,6 +92,9 @@ test-dashboard: build ## use every view of the dashboard in Chromium, and write 
 
 test-long: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/long/main.js $(ONLY)
+
+test-nightly: build ## run every long check on an idle machine, which takes hours (SHARD=1/6 runs a sixth, LONG=1 the full size, WEEKS=1..10 ten seeds of the week)
+	LONG=$(LONG) node dist/test/long/main.js --nightly $(if $(SHARD),--shard $(SHARD))
 
 test/stacks/tools/node_modules/.package-lock.json: test/stacks/tools/package-lock.json
 	cd test/stacks/tools && npm ci --no-audit --no-fund --loglevel=error

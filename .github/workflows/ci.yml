@@ -13,12 +13,17 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # The first verdict, within minutes. It runs as an ordinary user, as a contributor does.
-  quick:
+  # The first verdict, within minutes. It runs as an ordinary user without any extra tools, as a
+  # contributor does. The job `quick` below runs the same tests with every tool required.
+  contributor:
     runs-on: ubuntu-latest
     timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        node: [20, 24]
     container:
-      image: node:20-bookworm
+      image: node:${{ matrix.node }}-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v4
@@ -26,16 +31,28 @@ jobs:
           persist-credentials: false
       - run: chown -R node . && runuser -u node -- make verify test
 
-  test:
+  # The jobs of .ci/run, side by side. Each installs its tools, and fails if a tool is missing.
+  checks:
     runs-on: ubuntu-latest
-    # .ci/run may take 60 minutes. The limit only catches a hang.
-    timeout-minutes: 90
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [quick, simulation, e2e, slow, crash, sites, package]
+        node: [20]
+        include:
+          - { job: quick, node: 24 }
+          - { job: e2e, node: 24 }
     container:
-      image: node:20-bookworm
+      image: node:${{ matrix.node }}-bookworm
       # The tests start their own Docker engine, whose storage cannot be on an overlay file system.
       options: --privileged --init --cgroupns=host --volume /tmp
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: .ci/run
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run ${{ matrix.job }}

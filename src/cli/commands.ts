@@ -4,8 +4,17 @@ export interface CommandEntry {
   readonly name: string;
   /** Other names. The help shows the first. */
   readonly aliases?: readonly string[];
+  /** The line in `quorate --help`, which is also the first sentence of the command's own help. */
   readonly summary: string;
+  /** The description of the loaded command has only the details that follow the summary. */
   load(): Promise<{ command(): Command }>;
+}
+
+/** Loads a command, and puts its summary in front of its description. */
+export async function loadCommand({ summary, load }: CommandEntry): Promise<Command> {
+  const command = (await load()).command();
+  const sentence = `${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`;
+  return command.description(`${sentence} ${command.description()}`);
 }
 
 /** The commands, by what users do with them. Only the command that is used is loaded. */
@@ -40,12 +49,12 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Run work:': [
     {
       name: 'run',
-      summary: 'submit a task, follow it, exit with its code',
+      summary: 'submit a task, print its output, and exit with its code',
       load: () => import('./commands/run.js'),
     },
     {
       name: 'submit',
-      summary: 'submit one task or many',
+      summary: 'submit one task or many, without waiting for them',
       load: () => import('./commands/submit.js'),
     },
     {
@@ -57,7 +66,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'See what happens:': [
     {
       name: 'status',
-      summary: 'show the state of the cluster and its managers',
+      summary: 'show the state of the cluster, its managers and its alerts',
       load: () => import('./commands/status.js'),
     },
     {
@@ -68,12 +77,12 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'tasks',
       aliases: ['ls', 'list'],
-      summary: 'list tasks, or show one',
+      summary: 'list tasks, or show one task with its attempts and output',
       load: () => import('./commands/list.js'),
     },
     {
       name: 'failures',
-      summary: 'list failed tasks by error, show or retry a group',
+      summary: 'list failed and retrying tasks by error, or show or retry a group',
       load: () => import('./commands/failures.js'),
     },
     {
@@ -83,7 +92,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'explain',
-      summary: 'show why a task does not run',
+      summary: 'show why a task is not running',
       load: () => import('./commands/explain.js'),
     },
     {
@@ -101,7 +110,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/cancel.js') },
     {
       name: 'retry',
-      summary: 'run failed tasks again',
+      summary: 'run failed or cancelled tasks again',
       load: () => import('./commands/retry.js'),
     },
     {
@@ -122,29 +131,29 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'delete',
       aliases: ['rm'],
-      summary: 'delete single finished tasks',
+      summary: 'delete finished tasks that you name or select',
       load: () => import('./commands/delete.js'),
     },
     {
       name: 'purge',
-      summary: 'delete finished tasks, to free disk space',
+      summary: 'delete finished tasks early, to free disk space',
       load: () => import('./commands/purge.js'),
     },
     {
       name: 'pause',
-      summary: 'stop starting tasks, of one queue or all',
+      summary: 'stop starting tasks in the whole cluster',
       load: () => import('./commands/pause.js'),
     },
     {
       name: 'resume',
-      summary: 'start tasks again',
+      summary: 'start tasks again after a pause of the whole cluster',
       load: () => import('./commands/resume.js'),
     },
   ],
   'Manage work:': [
     {
       name: 'workflows',
-      summary: 'list workflows and arrays, or show one',
+      summary: 'list workflows and arrays, or show one with its tasks',
       load: () => import('./commands/workflows.js'),
     },
     {
@@ -154,7 +163,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'applications',
-      summary: 'list or remove applications',
+      summary: 'list, show or remove applications',
       load: () => import('./commands/applications.js'),
     },
     {
@@ -169,12 +178,12 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'queues',
-      summary: 'list queues with their counts, or set their limits',
+      summary: 'list queues with their counts, set their limits, or pause them',
       load: () => import('./commands/queues.js'),
     },
     {
       name: 'schedules',
-      summary: 'run tasks at certain times: list, add, remove, pause or resume',
+      summary: 'list, add, remove, pause or resume schedules',
       load: () => import('./commands/schedules.js'),
     },
   ],

@@ -2,7 +2,14 @@ import { Command, CommanderError } from 'commander';
 import { EXIT, ExitError, formatError, toExitCode } from './lib/exit.js';
 import { guardOutput } from './lib/output.js';
 import { packageVersion } from '../shared/package.js';
-import { DESCRIPTION, GROUPS, HELP_GROUP, overview, VERSION_HELP } from './commands.js';
+import {
+  DESCRIPTION,
+  GROUPS,
+  HELP_GROUP,
+  loadCommand,
+  overview,
+  VERSION_HELP,
+} from './commands.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {
@@ -17,10 +24,11 @@ export async function program(argv: readonly string[]): Promise<Command> {
     .showSuggestionAfterError();
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
   for (const [title, entries] of Object.entries(GROUPS))
-    for (const { name, aliases = [], summary, load } of entries) {
+    for (const entry of entries) {
+      const { name, aliases = [], summary } = entry;
       const isRequested = [name, ...aliases].some((each) => each === requested);
       const command = isRequested
-        ? (await load()).command()
+        ? await loadCommand(entry)
         : new Command(name).description(summary);
       top.addCommand(command.aliases(aliases).helpGroup(title));
     }

@@ -5,7 +5,12 @@ import { packageRoot } from '../package-root.js';
 import type { Part } from './run.js';
 
 /** The timeout only catches hangs. */
-const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
+const TEST = [
+  '--enable-source-maps',
+  '--test',
+  '--test-reporter=./dist/test/reporter.js',
+  '--test-timeout=900000',
+];
 
 const ETCD_TEST = 'dist/test/e2e/etcd.long.js';
 const QUERIES_TEST = 'dist/test/queries/queries.long.js';
@@ -84,7 +89,6 @@ const CONTAINERS: readonly Part[] = [
  * as its last line on stderr.
  */
 export const PARTS: readonly Part[] = [
-  ...(LONG ? [...TIMED, MUTANTS, LARGE_DISKS] : []),
   {
     name: 'sim-short',
     what: `${size(120, 2000)} short seeds of simulated clusters`,
@@ -145,7 +149,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'slow-cases',
     what: 'the slow tests, files and sizes that `make test` leaves out (test/slow.ts, test/suites.ts)',
-    args: ['dist/test/run-groups.js', ...listFolder('dist/slow-groups')],
+    args: ['--enable-source-maps', 'dist/test/run-groups.js', ...listFolder('dist/slow-groups')],
     env: { TAP_TIMEOUT: '400' },
   },
   {
@@ -200,6 +204,8 @@ export const PARTS: readonly Part[] = [
     name: 'week',
     what: 'examples/bookshop goes from empty machines through a week of troubles (SEEDS=1..10 runs ten)',
     args: ['dist/test/week/main.js'],
+    // Other parts read SEEDS too, so a run of several parts names the weeks with WEEKS.
+    env: process.env['WEEKS'] ? { SEEDS: process.env['WEEKS'] } : {},
   },
   {
     name: 'secrets',
@@ -326,7 +332,6 @@ export const PARTS: readonly Part[] = [
     what: 'a real Kubernetes control plane creates all five pods under Pod Security `restricted` and a quota',
     args: ['dist/test/deploy/kubernetes.js'],
   },
-  ...(LONG ? CONTAINERS : []),
   {
     name: 'readme',
     what: 'the examples of README.md are typed in an empty project with the packed file, and print what it shows',
@@ -347,6 +352,39 @@ export const PARTS: readonly Part[] = [
     name: 'install',
     what: 'the packed file is installed and used on each supported release of Node.js',
     args: ['dist/test/install/main.js'],
+  },
+];
+
+const make = (name: string, what: string, ...args: string[]): Part => ({
+  name,
+  what,
+  program: 'make',
+  args: ['--no-print-directory', ...args],
+});
+
+/**
+ * Every long check, as `make test-nightly` runs them. `make test-long` leaves out those that are
+ * added here unless they are named, because they need an idle machine, or take very long.
+ */
+export const NIGHTLY_PARTS: readonly Part[] = [
+  ...PARTS,
+  ...TIMED,
+  MUTANTS,
+  LARGE_DISKS,
+  ...CONTAINERS,
+  make('model', 'the Raft core is model-checked', 'model'),
+  make('stacks', 'the packed SDK works with real bundlers and frameworks', 'test-stacks'),
+  make(
+    'upgrade-baseline',
+    'a real cluster of the previous release is upgraded under load, and rolled back',
+    'upgrade-test',
+    'BASE=baseline',
+  ),
+  make('systemd', 'the shipped units run in a QEMU guest with systemd', 'test-systemd'),
+  {
+    name: 'kubernetes',
+    what: 'the shipped manifests run on a real kubelet',
+    args: ['dist/test/deploy/kubelet.js'],
   },
 ];
 

@@ -1,6 +1,8 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { PARTS } from './parts.js';
-import { CANNOT_RUN, type Part, runParts } from './run.js';
+import { NIGHTLY_PARTS } from './parts.js';
+import { CANNOT_RUN, type Part, runParts, takeShard } from './run.js';
 
 const part = (name: string, script: string): Part => ({
   name,
@@ -63,5 +65,22 @@ t.test('a part that lacks a required tool fails', async (t) => {
 });
 
 t.test('part names are unique', async (t) => {
-  t.equal(new Set(PARTS.map(({ name }) => name)).size, PARTS.length);
+  t.equal(new Set(NIGHTLY_PARTS.map(({ name }) => name)).size, NIGHTLY_PARTS.length);
+});
+
+t.test('a run that keeps going still fails, and reports every part', async (t) => {
+  const reportFile = join(t.testdir(), 'report');
+  const parts = [part('one', 'process.exitCode = 3'), part('two', '')];
+  t.equal(await runParts(parts, () => {}, { keepGoing: true, reportFile }), false);
+  t.match(
+    readFileSync(reportFile, 'utf8'),
+    /^failed {3}one, \d+ s: exit code 3\npassed {3}two, \d+ s\n$/,
+  );
+});
+
+t.test('the shards of the nightly run contain each part exactly once', async (t) => {
+  const toNames = (parts: readonly Part[]) => parts.map(({ name }) => name).sort();
+  const shards = [1, 2, 3, 4, 5, 6].flatMap((n) => takeShard(NIGHTLY_PARTS, `${n}/6`) ?? []);
+  t.same(toNames(shards), toNames(NIGHTLY_PARTS));
+  for (const wrong of ['0/6', '7/6', '3', '']) t.equal(takeShard(NIGHTLY_PARTS, wrong), null);
 });

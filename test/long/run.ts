@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process';
+import { appendFileSync } from 'node:fs';
 import { packageRoot } from '../package-root.js';
 import { lacksRequiredTool } from '../required-tools.js';
 
@@ -8,7 +9,9 @@ export interface Part {
   readonly name: string;
   /** One line for the reader of the log. */
   readonly what: string;
-  /** The arguments for Node. Paths are relative to the package folder. */
+  /** The default is Node.js. */
+  readonly program?: string;
+  /** The arguments for the program. Paths are relative to the package folder. */
   readonly args: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
 }
@@ -23,18 +26,23 @@ type Outcome =
   | { readonly kind: 'passed' }
   | { readonly kind: 'skipped' | 'failed'; readonly why: string };
 
-/**
- * Runs the parts one after the other and stops at the first that fails. Returns true if none
- * failed.
- */
+export interface RunOptions {
+  /** Whether the remaining parts still run after one has failed. */
+  readonly keepGoing?: boolean;
+  /** A file to which a line with the outcome and duration of each part is added. */
+  readonly reportFile?: string | undefined;
+}
+
+/** Runs the parts one after the other. Returns true if none failed. */
 export async function runParts(
   parts: readonly Part[],
   write: (text: string) => void,
+  { keepGoing = false, reportFile }: RunOptions = {},
 ): Promise<boolean> {
   const lines: string[] = [];
   const counts = { passed: 0, skipped: 0, failed: 0 };
   for (const [at, part] of parts.entries()) {
-    if (counts.failed > 0) {
+    if (counts.failed > 0 && !keepGoing) {
       lines.push(`not run  ${part.name}`);
       continue;
     }
@@ -46,6 +54,7 @@ export async function runParts(
     lines.push(
       `${outcome.kind.padEnd(7)}  ${part.name}, ${seconds}${outcome.kind === 'passed' ? '' : `: ${outcome.why}`}`,
     );
+    if (reportFile !== undefined) appendFileSync(reportFile, `${lines.at(-1)}\n`);
     if (outcome.kind === 'skipped') write(`=== SKIPPED ${part.name}: ${outcome.why}\n`);
     if (outcome.kind === 'failed')
       write(
@@ -58,9 +67,15 @@ export async function runParts(
   return counts.failed === 0;
 }
 
+/** Returns the parts of a shard such as `2/6`, or null if the text names no shard. */
+export function takeShard(parts: readonly Part[], shard: string): readonly Part[] | null {
+  const [, index = 0, count = 0] = /^(\d+)\/(\d+)$/.exec(shard)?.map(Number) ?? [];
+  return index >= 1 && index <= count ? parts.filter((_, at) => at % count === index - 1) : null;
+}
+
 function runPart(part: Part, write: (text: string) => void): Promise<Outcome> {
   return new Promise((resolve) => {
-    const child = spawn(process.execPath, part.args, {
+    const child = spawn(part.program ?? process.execPath, part.args, {
       cwd: packageRoot(),
       env: { ...process.env, ...part.env },
       stdio: ['ignore', 'pipe', 'pipe'],

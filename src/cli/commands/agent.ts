@@ -33,7 +33,7 @@ const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
 export function command(): Command {
   const agent = new Command('agent').description(
-    'Run a manager and a worker together. One agent is a whole installation, and three survive the loss of a machine. Callers need a token, which the commands of its own user find by themselves.',
+    'One agent is a whole installation, and three agents survive the loss of a machine. Callers need a token, which commands find by themselves if the same user runs them.',
   );
   for (const option of [...manager.createCommand().options, ...worker.createCommand().options]) {
     const flag = option.long as string;

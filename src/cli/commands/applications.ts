@@ -16,7 +16,7 @@ const PARTS = ['services', 'schedules', 'volumes'] as const;
 export const command = (): Command =>
   createListCommand(
     'applications',
-    'List applications, or show one. quorate apply creates one from a file with a name.',
+    'To create an application, run quorate apply on a file that has a name.',
   )
     .argument('[name]', 'show what this one owns')
     .action((name: string | undefined, flags: ClusterFlags) =>

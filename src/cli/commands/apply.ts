@@ -27,7 +27,7 @@ export const command = (): Command =>
   addRolloutOptions(
     createClusterCommand(
       'apply',
-      'Create or change the services, queues and schedules of a file, and follow the rollouts. A file with a name is an application, which owns its services, volumes and schedules.',
+      'The command then follows the rollouts. A file with a name is an application, which owns its services, volumes and schedules.',
     )
       .argument('[file]', 'YAML or JSON; - for stdin')
       .option('--dry-run', 'only show the difference; fail if a service would not fit')

@@ -22,7 +22,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createListCommand(
     'audit',
-    'Show who did what, newest first. Without a filter: everything that users did, except submits.',
+    'The newest action comes first. Without a filter, the list has everything that users did, except for submitting tasks.',
   )
     .option('--since <duration>', 'only the last hours or days: 2h, 7d')
     .option(

@@ -32,10 +32,7 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  createClusterCommand(
-    'backup',
-    'Write the state of the cluster into one file, while it keeps working.',
-  )
+  createClusterCommand('backup', 'The cluster keeps working while the backup is written.')
     .argument('<file>', 'the file; it appears under this name when it is complete')
     .option('--force', 'overwrite an existing file')
     .option('--data-dir <directory>', 'read the data directory of a stopped manager instead')

@@ -18,7 +18,7 @@ import type { Credentials } from '../lib/token-file.js';
 export function command(): Command {
   const ca = createListCommand(
     'ca',
-    'Show the CAs that sign the certificates of managers and workers.',
+    'A certificate authority (CA) signs the certificates of managers and workers.',
   ).action((flags: ClusterFlags) => show(flags, (client) => client.ca.get()));
   ca.addCommand(
     createClusterCommand(

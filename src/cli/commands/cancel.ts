@@ -7,7 +7,7 @@ export const command = (): Command =>
   createBulkCommand<SelectionFlags & { reason?: string; force?: boolean }>({
     name: 'cancel',
     description:
-      'Cancel the given tasks, or all that match the flags. A waiting task is cancelled at once. A running one is stopped by its worker (SIGTERM, then SIGKILL after its stop timeout). A handler that has begun its steps runs on until it has undone its work.',
+      'Name the tasks, or select them with the flags. A waiting task is cancelled at once. A running task is stopped by its worker, which sends SIGTERM, and then SIGKILL after the stop timeout. A handler that has begun its steps keeps running until it has undone its work.',
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',

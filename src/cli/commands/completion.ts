@@ -52,7 +52,7 @@ complete -c quorate -f -a '(__quorate_complete)'`,
 export const command = (): Command =>
   new Command('completion')
     .description(
-      'Print a script that completes commands, flags and their values. In ~/.bashrc: eval "$(quorate completion bash)". In ~/.zshrc, after compinit: eval "$(quorate completion zsh)". In config.fish: quorate completion fish | source.',
+      'The script completes commands, flags and their values. In ~/.bashrc: eval "$(quorate completion bash)". In ~/.zshrc, after compinit: eval "$(quorate completion zsh)". In config.fish: quorate completion fish | source.',
     )
     .addArgument(new Argument('<shell>', 'your shell').choices(Object.keys(SCRIPTS)))
     .action((shell: keyof typeof SCRIPTS) => print(SCRIPTS[shell]));

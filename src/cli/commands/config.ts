@@ -32,7 +32,9 @@ interface Flags {
 
 export const command = (): Command =>
   new Command('config')
-    .description('The configuration of managers, workers and agents.')
+    .description(
+      'Run the check before a restart, to find mistakes while the old process is still running.',
+    )
     .addCommand(
       new Command('check')
         .description(

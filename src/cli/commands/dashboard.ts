@@ -21,7 +21,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createClusterCommand(
     'dashboard',
-    'Open the dashboard in a browser, with the token of your login. Runs until Ctrl-C.',
+    'The dashboard uses the token of your login. The command runs until you press Ctrl-C.',
   )
     .option('--port <n>', 'the port on 127.0.0.1; 0 for a free one', '0')
     .option('--no-open', 'only print the address')

@@ -4,8 +4,7 @@ import { createBulkCommand } from '../lib/task-selection.js';
 export const command = (): Command =>
   createBulkCommand({
     name: 'delete',
-    description:
-      'Delete finished tasks, with their inputs and results: the given ones, or all that match the flags.',
+    description: 'The inputs and results of the tasks are deleted too.',
     states: ['succeeded', 'failed', 'cancelled'],
     done: 'deleted',
     example: '--state failed --label customer=42',

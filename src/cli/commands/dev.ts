@@ -77,9 +77,7 @@ const SHELL = isWindows
 
 export const command = (): Command =>
   new Command('dev')
-    .description(
-      'Run a whole cluster on this machine, with a process for each manager and worker. Ctrl-C ends all of them.',
-    )
+    .description('Each manager and each worker gets a process of its own.')
     .addOption(new Option('--managers <n>', 'how many managers').choices(MANAGERS).default('3'))
     .option('--workers <n>', 'how many workers', '2')
     .option(

@@ -24,7 +24,7 @@ const SINCE = '10m';
 export const command = (): Command =>
   createListCommand(
     'events',
-    'Show the events of the last minutes, or with -f new ones as they happen.',
+    'By default you see the events of the last few minutes. With -f, new events are printed as they happen.',
   )
     .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)

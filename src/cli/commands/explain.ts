@@ -9,7 +9,7 @@ import { sanitize } from '../lib/text.js';
 export const command = (): Command =>
   createClusterCommand(
     'explain',
-    'Show why a task does not run: the reason for each node, and what would unblock it.',
+    'The command gives the reason for each node, and says what would let the task start.',
   )
     .argument('<id>', 'the task')
     .action(async (taskId: string, flags: ClusterFlags) => {

@@ -33,7 +33,7 @@ interface Flags
 export const command = (): Command =>
   createListCommand(
     'failures',
-    'List failed tasks, and then tasks that wait for a retry, grouped by their error, the largest group first. Or show one group with its stack, or retry it.',
+    'The groups of failed tasks come first, followed by those of tasks that wait for a retry, each with the largest group first. When you show a single group, you also see its stack trace.',
   )
     .argument('[id]', 'show the group with this fingerprint')
     .addOption(new Option('--state <state>', 'only tasks in this state').choices(STATES))

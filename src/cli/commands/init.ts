@@ -19,7 +19,7 @@ interface Flags {
 export const command = (): Command =>
   new Command('init')
     .description(
-      'Prepare an empty data directory. Its manager will bootstrap a new cluster, which others can join.',
+      'The data directory must be empty. Other managers can join the cluster afterwards.',
     )
     .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
     .addOption(outOption())

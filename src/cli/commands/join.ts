@@ -20,7 +20,9 @@ interface Flags {
 
 export const command = (): Command =>
   new Command('join')
-    .description('Prepare an empty data directory. Its manager will join the cluster of ADDRESS.')
+    .description(
+      'The data directory must be empty. When the manager starts, it will join the cluster at ADDRESS.',
+    )
     .argument('<address>', 'the API of any of its managers, such as 10.0.0.1:7101')
     .requiredOption('--data-dir <directory>', 'the data directory of the new manager')
     .option(

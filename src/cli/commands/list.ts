@@ -17,7 +17,7 @@ export const command = (): Command =>
   addFilterOptions(
     createListCommand(
       'tasks',
-      'List jobs, or with --kind other tasks: unfinished ones first, then newest first. Or show one task with its attempts and output.',
+      'The list has the unfinished tasks first, and then the newest. It contains only jobs, unless you choose other tasks with --kind.',
     ),
     ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'],
   )

@@ -25,7 +25,7 @@ interface Flags {
 export const command = (): Command =>
   new ListCommand('login')
     .description(
-      'Store the address and token of a cluster, which commands use from now on. Without an address: list the stored clusters.',
+      'Later commands will use this cluster. Without an address, the command lists the stored clusters.',
     )
     .argument(
       '[addresses]',

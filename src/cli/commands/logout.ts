@@ -4,6 +4,6 @@ import { removeContext } from './login.js';
 
 export const command = (): Command =>
   new Command('logout')
-    .description('Delete a stored cluster, with its token. The token is not revoked.')
+    .description('The token is deleted from this computer, but it is not revoked.')
     .argument('<context>', 'its name, as quorate login lists it')
     .action((name: string) => removeContext(readContexts(), name));

@@ -46,7 +46,7 @@ export const command = (): Command =>
   addTimeOptions(
     createClusterCommand(
       'logs',
-      'Print the output of a task: its stdout to stdout, its stderr to stderr. Of a workflow or array it prints the output of each task, after its name.',
+      'What the task wrote to stdout is printed to stdout, and what it wrote to stderr is printed to stderr. For a workflow or array, each line is printed after the name of its task.',
     ),
   )
     .argument('<id>', 'the task, workflow or array')

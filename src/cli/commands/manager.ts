@@ -55,7 +55,7 @@ export function command(): Command {
 export function createCommand(): Command {
   const manager = new Command('manager')
     .description(
-      'Run a manager. It stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over leadership and stops.',
+      'A manager stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over the leadership and stops.',
     )
     .option('--name <name>', 'its name in the cluster (default: the name of this machine)')
     .option('--data-dir <directory>', 'the directory for its log and state')

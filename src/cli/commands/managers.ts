@@ -29,7 +29,7 @@ const POLL_MS = 200;
 export function command(): Command {
   const managers = createListCommand(
     'managers',
-    'List the managers of the cluster, or change one.',
+    'Without a subcommand, the command lists the managers of the cluster.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const response = await client.managers.getMembership();

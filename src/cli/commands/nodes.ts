@@ -32,7 +32,7 @@ interface ListFlags extends ClusterFlags {
 }
 
 export function command(): Command {
-  const nodes = createListCommand('nodes', 'List nodes, or change one.')
+  const nodes = createListCommand('nodes', 'A node is the place where one worker runs tasks.')
     .argument('[id]', 'only this node, with its latest failures')
     .option('--text <words>', 'list only nodes with these words in their id, state or labels')
     .addOption(

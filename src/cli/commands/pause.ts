@@ -12,7 +12,7 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
 export const command = (): Command =>
   createPauseCommand(
     'pause',
-    'Stop starting tasks in the whole cluster. Running tasks continue, and new ones wait. Services are not affected. For one queue, use quorate queues pause.',
+    'Running tasks continue, and new tasks wait. Services are not affected. To pause a single queue, use quorate queues pause.',
   );
 
 function formatPauses({ paused }: PausesResponse): string {

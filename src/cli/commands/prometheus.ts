@@ -27,7 +27,7 @@ const RULES = 'quorate.rules.yml';
 export const command = () =>
   createClusterCommand(
     'prometheus',
-    'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, CA.',
+    'The command writes the files with which Prometheus finds this cluster and reads its metrics: the configuration, the alert rules, a token and the certificate of the CA.',
   )
     .argument(
       '<directory>',

@@ -13,7 +13,7 @@ interface Flags extends ClusterFlags, PurgeFilter {
 export const command = (): Command =>
   createClusterCommand(
     'purge',
-    'Delete finished tasks with their results now, before their retention ends. This frees space on the disks of the managers.',
+    'The tasks and their results are deleted now instead of at the end of their retention, which frees space on the disks of the managers.',
   )
     .requiredOption(
       '--older-than <duration>',

@@ -51,7 +51,7 @@ export function command(): Command {
       await client.queues[action](name, typeof after === 'string' ? { after } : {});
       return client.queues.get(name);
     });
-  return createListCommand('queues', 'List queues with their counts, show one, or change it.')
+  return createListCommand('queues', 'Name a queue to see its details.')
     .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
     .addOption(
       new Option(

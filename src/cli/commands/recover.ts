@@ -24,7 +24,7 @@ interface Flags {
 export const command = (): Command =>
   new Command('recover')
     .description(
-      'Start again from the data directory of one manager when the majority is gone for good, a command in the log stops every manager, or the only disk is damaged. Shows what the directory has, and asks before it changes anything.',
+      'Use this command when most managers are gone for good, when a command in the log stops every manager, or when the only disk is damaged. It shows what the data directory contains, and asks before it changes anything.',
     )
     .requiredOption(
       '--data-dir <directory>',

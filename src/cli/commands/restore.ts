@@ -41,7 +41,7 @@ interface Flags {
 export const command = (): Command =>
   new Command('restore')
     .description(
-      'Restore a backup into an empty data directory, as an independent cluster with a new id, CA and tokens. It starts no tasks before quorate resume.',
+      'The backup is restored into an empty data directory, as an independent cluster with a new id, a new CA and new tokens. That cluster starts no tasks until you run quorate resume.',
     )
     .argument('<file>', 'a backup')
     .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')

@@ -7,7 +7,7 @@ const MAX_SHOWN = 10;
 export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean; fresh?: boolean }> = {
   name: 'retry',
   description:
-    'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags. In a workflow, what follows them runs again too.',
+    'Name the tasks, or select them with the flags. Each task gets all of its attempts back. In a workflow, the tasks that depend on a retried task will run again too.',
   states: ['failed', 'cancelled'],
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',

@@ -44,7 +44,7 @@ export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
       'run',
-      'Submit a task, print its output while it runs (or the JSON value of a handler), and exit with its code. Of a workflow or array it prints the output of each task, after its name.',
+      'For a handler, the output is the JSON value that the handler returns. For a workflow or array, each line of output is printed after the name of its task.',
     ),
   )
     .argument('[command...]', 'the command and its arguments, best after --')

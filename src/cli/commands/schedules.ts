@@ -29,7 +29,10 @@ import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
 import { TASK_ROWS } from '../../model/options/task.js';
 
 export function command(): Command {
-  const schedules = createListCommand('schedules', 'List schedules, show one, or change them.')
+  const schedules = createListCommand(
+    'schedules',
+    'A schedule submits a task at certain times. Name a schedule to see its details.',
+  )
     .argument('[id]', 'show this one, with its next due times')
     .option('--failing', 'list only those that no longer succeed')
     .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {

@@ -19,7 +19,7 @@ import { readSecret } from '../lib/read-secret.js';
 import { column, formatItems, numberColumn } from '../lib/table.js';
 
 export const command = (): Command =>
-  createListCommand('secrets', 'List the secrets of applications. No command shows a value.')
+  createListCommand('secrets', 'No command shows the value of a secret.')
     .argument('[name]', 'only those of this application')
     .action((application: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async ({ secrets }) =>

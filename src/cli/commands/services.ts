@@ -40,7 +40,7 @@ type ChangeFlags = ClusterFlags & RolloutFlags;
 export const command = (): Command =>
   createListCommand(
     'services',
-    'List services, or show one with its instances. quorate apply creates and changes them.',
+    'Name a service to see its instances. To create or change a service, use quorate apply.',
   )
     .argument('[name]', 'show this one')
     .option('--max-instances <n>', 'show only this many, those that are not healthy first')

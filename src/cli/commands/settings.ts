@@ -14,7 +14,7 @@ type Flags = ClusterFlags & {
 };
 
 export const command = (): Command =>
-  createClusterCommand('settings', 'Show or change the settings that all managers share.')
+  createClusterCommand('settings', 'All managers share these settings.')
     .option('--name <name>', 'the name of the cluster, for people')
     .option(
       '--max-state-size <size>',

@@ -8,7 +8,7 @@ import { omitUndefined, parseId } from '../lib/parse.js';
 export const command = (): Command =>
   createClusterCommand(
     'signal',
-    'Send a signal to a handler, which gets it from waitForSignal. It is kept if it comes early, and each wait takes the oldest unused one.',
+    'The handler receives the signal from waitForSignal. A signal that arrives early is kept, and each wait takes the oldest signal that has not been used.',
   )
     .argument('<id>', 'the task')
     .argument('<name>', 'the name of the signal')

@@ -38,7 +38,7 @@ type StatusResult = ManagerStatus & { readonly alerts: readonly Alert[]; readonl
 export const command = (): Command =>
   createClusterCommand(
     'status',
-    'Ask every manager how it sees the cluster, and show the alerts. Exits 3 when none leads.',
+    'The command asks every manager how it sees the cluster, and exits with 3 if there is no leader.',
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const target = resolveTarget(flags);

@@ -65,7 +65,7 @@ export const command = (): Command =>
   addTaskOptions(
     createClusterCommand(
       'submit',
-      'Submit one task (a command after --, or a --handler), or many from a file of JSON lines. Returns when the cluster has stored them durably.',
+      'Give a command after --, a --handler, or a file of JSON lines with many tasks. The command returns as soon as the cluster has stored the tasks durably.',
     ),
   )
     .argument('[command...]', 'the command and its arguments, best after --')

@@ -34,7 +34,7 @@ interface CreateFlags extends ClusterFlags {
 export function command(): Command {
   const tokens = createListCommand(
     'tokens',
-    'List the tokens of the cluster, create one, or revoke one.',
+    'Without a subcommand, the command lists the tokens of the cluster.',
   ).action(async (flags: ClusterFlags) => {
     const found = await withClient(flags, (client) => client.tokens.list());
     const ifEmpty = 'no tokens yet; create one with quorate tokens create NAME --role ROLE';

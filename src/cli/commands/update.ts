@@ -13,8 +13,7 @@ interface Flags extends SelectionFlags {
 export const command = (): Command =>
   createBulkCommand<Flags>({
     name: 'update',
-    description:
-      'Change the priority or start time of pending tasks: the given ones, or all that match the flags.',
+    description: 'Name the tasks, or select them with the flags.',
     states: ['pending'],
     done: 'updated',
     example: '--state pending --handler resize --priority 10',

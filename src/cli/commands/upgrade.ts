@@ -6,7 +6,7 @@ import { formatTime, printResult } from '../lib/output.js';
 export const command = (): Command =>
   createClusterCommand(
     'upgrade',
-    'Finish an upgrade of the managers. quorate status shows its progress.',
+    'To see how far an upgrade has come, use quorate status.',
   ).addCommand(
     createClusterCommand(
       'finish',

@@ -9,7 +9,7 @@ import { formatTable } from '../lib/table.js';
 export const command = (): Command =>
   createClusterCommand(
     'verify',
-    'Compare the state of all managers at one revision. Exits 1 if it differs, and 3 if a manager did not take part.',
+    'The states are compared at one revision. The command exits with 1 if they differ, and with 3 if a manager did not take part.',
   )
     .option('--wait <duration>', 'how long to wait for the digests', '10m')
     .action(async (flags: ClusterFlags & { readonly wait: string }) => {

@@ -13,7 +13,10 @@ import { parseId } from '../lib/parse.js';
 import { formatFields, column } from '../lib/table.js';
 
 export const command = (): Command =>
-  createListCommand('volumes', 'List volumes, or show one. Its first writer creates a volume.')
+  createListCommand(
+    'volumes',
+    'A volume is also created automatically for the first task or service that writes to it.',
+  )
     .argument('[name]', 'show this one, and what uses it')
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async (client) => {

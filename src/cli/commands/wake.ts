@@ -4,7 +4,7 @@ import { printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 
 export const command = (): Command =>
-  createClusterCommand('wake', "End a handler's sleep now.")
+  createClusterCommand('wake', 'The handler continues now, as if the time had passed.')
     .argument('<id>', 'the task')
     .argument('<name>', 'the name of the sleep, as quorate explain shows it')
     .action(async (id: string, name: string, flags: ClusterFlags) => {

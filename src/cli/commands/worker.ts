@@ -89,7 +89,7 @@ export const command = (): Command => configurable(createCommand(), serve);
 export function createCommand(): Command {
   const worker = new Command('worker')
     .description(
-      'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops. The containers of services keep running for the next worker, unless the signal is SIGINT.',
+      'A worker serves one node of the cluster and runs the tasks of that node. On SIGTERM it waits for its tasks, returns the unfinished tasks to the cluster, and stops. The containers of services keep running for the next worker, unless the signal is SIGINT.',
     )
     .addOption(managersOption())
     .addOption(tokenFileOption())

@@ -33,7 +33,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createListCommand(
     'workflows',
-    'List workflows and arrays, or show one with its tasks. cancel, retry, explain and delete take their ids.',
+    'You can pass the id of a workflow or array to cancel, retry, explain and delete.',
   )
     .argument('[id]', 'show this one; with --json, its tasks follow on further lines')
     .option('--limit <n>', 'the maximum number of workflows, or of its tasks; 0 for all', '50')

@@ -1,11 +1,20 @@
 import t from '../../exact-tap.js';
-import { COMMANDS } from '../../../src/cli/commands.js';
+import { COMMANDS, loadCommand } from '../../../src/cli/commands.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
 
 t.test('every command that says it lists has ls', async (t) => {
-  for (const { name, load } of COMMANDS) {
-    const command = (await load()).command();
-    if (/\blist\b/i.test(command.description())) t.ok(command instanceof ListCommand, name);
+  for (const entry of COMMANDS) {
+    const command = await loadCommand(entry);
+    if (/^list\b|\blists the\b/i.test(command.description()))
+      t.ok(command instanceof ListCommand, entry.name);
+  }
+});
+
+t.test("a command's own help begins with its summary in the overview", async (t) => {
+  for (const entry of COMMANDS) {
+    const description = (await loadCommand(entry)).description().toLowerCase();
+    t.equal(description.split(entry.summary.toLowerCase()).length, 2, `${entry.name} says it once`);
+    t.ok(description.startsWith(entry.summary.toLowerCase()), entry.name);
   }
 });
 

@@ -1,0 +1,57 @@
+# Installs the programs that the checks need, and exports the variables that name them. The other
+# scripts in this folder source this file after they have set `scratch` to a temporary folder. It
+# needs Debian 12, root and micromamba.
+#
+# Each tool is also listed in REQUIRED_TOOLS. A test that would be skipped for lack of a listed tool
+# fails instead, so a broken installation cannot make a run look green (test/required-tools.ts).
+
+export REQUIRED_TOOLS=''
+
+# Each argument is PROGRAM=PACKAGE, where PROGRAM is a command or the path of an installed file.
+install_from_debian() {
+  local missing=() pair
+  for pair in "$@"; do
+    command -v "${pair%=*}" >/dev/null || [[ -e ${pair%=*} ]] || missing+=("${pair#*=}")
+  done
+  ((${#missing[@]} > 0)) || return 0
+  apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}"
+}
+
+# The first argument names a folder in `scratch`, and the others are the packages.
+install_from_conda_forge() {
+  micromamba create -q -y -p "$scratch/$1" -c conda-forge "${@:2}"
+}
+
+install_tools() {
+  if ! command -v micromamba >/dev/null; then
+    echo 'error: micromamba is not on the PATH. It installs Traefik, Podman, Django and mypy, which' \
+      'Debian 12 lacks, and without them many checks would be skipped. Install micromamba, or run' \
+      '`make verify test`, which does not need it.' >&2
+    exit 1
+  fi
+  install_from_debian promtool=prometheus chromium=chromium dockerd=docker.io \
+    docker-registry=docker-registry ip=iproute2 systemd-analyze=systemd curl=curl jq=jq make=make \
+    zsh=zsh fish=fish script=bsdutils openssl=openssl tcpdump=tcpdump json_pp=perl pebble=pebble \
+    busybox=busybox /usr/lib/postgresql/15/bin/postgres=postgresql-15 /usr/sbin/nginx=nginx \
+    /usr/lib/python3/dist-packages/sklearn=python3-sklearn debootstrap=debootstrap ssh=openssh-client
+  REQUIRED_TOOLS+=' promtool prometheus chromium docker zsh fish nginx tcpdump postgresql'
+  REQUIRED_TOOLS+=' python3 sklearn json::pp pebble busybox debootstrap'
+
+  install_from_conda_forge tools traefik podman=5.8.2 aardvark-dns actionlint
+  PATH=$PATH:$scratch/tools/bin
+  install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv sentry-sdk \
+    sqlalchemy psycopg aiohttp gunicorn celery redis-py
+  export TEST_PYTHON=$scratch/python/bin/python
+  REQUIRED_TOOLS+=' traefik podman test_python'
+}
+
+# The further programs of `make test-nightly`.
+install_nightly_tools() {
+  install_from_debian wine=wine /usr/lib/wine/wine64=wine64 qemu-system-x86_64=qemu-system-x86 \
+    mkfs.ext4=e2fsprogs containerd=containerd /usr/lib/cni/bridge=containernetworking-plugins \
+    redis-server=redis-server git=git
+  install_from_conda_forge nightly etcd gitea coredns kubernetes-server=1.34 kubernetes-client
+  PATH=$PATH:$scratch/nightly/bin
+  REQUIRED_TOOLS+=' wine etcd gitea coredns kubelet kube-apiserver'
+}

@@ -86,7 +86,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/opentelemetry': ['src/client', 'src/worker'],
-  'src/build': ['src/worker', 'src/protocol', 'src/model', 'src/shared'],
+  'src/build': ['src/agent', 'src/worker', 'src/protocol', 'src/model', 'src/shared'],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };

@@ -37,6 +37,8 @@ export interface AgentSetup<Worker extends AgentWorker> {
   /** The directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
   readonly onVolumesTurn?: (turn: VolumesTurn) => void;
+  /** `createWorker` is called only after this has resolved. */
+  readonly loadWorker?: () => Promise<unknown>;
   readonly createWorker: (setup: WorkerSetup) => Worker;
   /** Called with the agent's first token, and with each later one. */
   readonly onToken?: (token: string) => void;
@@ -148,7 +150,7 @@ export class RunningAgent<Worker extends AgentWorker> {
 
   /** Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes. */
   async startWorker(): Promise<Worker> {
-    const info = await this.serving;
+    const [info] = await Promise.all([this.serving, this.#setup.loadWorker?.()]);
     const volumesDir = this.#isLocked ? await this.#findVolumesDir() : null;
     if (this.#stopping.signal.aborted) throw this.#whyEnded;
     const worker = this.#setup.createWorker({

@@ -22,7 +22,7 @@ import { getNodeFolder, toRealPath } from './files.js';
 import { differentAgent, type VolumesTurn } from './messages.js';
 import type { AgentOptions } from './options.js';
 import { findVolumesDir } from './volumes-dir.js';
-import { InProcessWorker, type WorkerSetup } from './worker.js';
+import type { InProcessWorker, WorkerSetup } from './worker.js';
 
 /** One call's share of an agent. */
 export interface Share {
@@ -64,6 +64,7 @@ export class EmbeddedAgent {
   /** The options of the open shares, oldest first. */
   readonly #shares = new Set<AgentOptions>();
   readonly #removals = new Set<Promise<void>>();
+  #workerClass!: typeof InProcessWorker;
   #controls!: WorkerControls;
   #isTakingTurn = false;
   #lastTurnError = '';
@@ -88,6 +89,10 @@ export class EmbeddedAgent {
       embedded: { calls, connections: this.#connections.data },
       volumes: options.worker?.volumes,
       onVolumesTurn: (turn) => void this.#takeTurn(turn),
+      // The worker's code is loaded while the manager's thread loads its own.
+      loadWorker: async () => {
+        this.#workerClass = (await import('./worker.js')).InProcessWorker;
+      },
       createWorker: (setup) => this.#createWorker(setup),
       onToken: (token) => {
         this.token = token;
@@ -193,7 +198,7 @@ export class EmbeddedAgent {
   #createWorker(setup: WorkerSetup): InProcessWorker {
     const { handlers, worker: { volumes, ...worker } = {} } = this.#options;
     const hasJoined = setup.volumesDir === null;
-    return new InProcessWorker(
+    return new this.#workerClass(
       setup,
       {
         ...worker,

@@ -4,15 +4,28 @@
  * the worker.
  */
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads';
-import { limitHeapGrowth } from '../manager/heap-growth.js';
+import { openCodeCache } from '../shared/chunk-loader.js';
+import { systemClock } from '../shared/clock.js';
 import { createFinder } from './installed.js';
 import { keepChunks } from './keep-chunks.js';
-import { AgentThread } from './thread.js';
 import type { ThreadSetup } from './messages.js';
 
+/** By then the first tasks have usually run, so the cache will contain their code too. */
+const SAVE_CACHE_AFTER_MS = 3000;
+
 const setup = workerData as ThreadSetup;
-if (import.meta.filename.endsWith('.cjs'))
-  keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'));
-if (setup.embedded === null) limitHeapGrowth();
-// In a thread, `exit` ends only the thread. That frees its locks.
-void new AgentThread(setup, parentPort as MessagePort).run().finally(() => process.exit());
+if (import.meta.filename.endsWith('.cjs')) {
+  // `quorate agent` changes V8's flags as it starts, and V8 would then reject the cached code.
+  const cache = setup.embedded && openCodeCache(import.meta.dirname, 'agent');
+  keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'), cache);
+  if (cache !== null) systemClock.after(SAVE_CACHE_AFTER_MS, () => cache.save());
+}
+
+/** The imports come after `keepChunks`, so that they go through the cache. */
+async function run(): Promise<void> {
+  if (setup.embedded === null) (await import('../manager/heap-growth.js')).limitHeapGrowth();
+  const { AgentThread } = await import('./thread.js');
+  // In a thread, `exit` ends only the thread. That frees its locks.
+  await new AgentThread(setup, parentPort as MessagePort).run().finally(() => process.exit());
+}
+void run();

@@ -6,8 +6,10 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { isBuiltin } from 'node:module';
 import { basename, dirname, relative } from 'node:path';
 import { type BuildOptions, build, type OutputChunk, type Plugin } from 'rolldown';
+import { THREAD_CHUNKS_FILE } from '../agent/keep-chunks.js';
 import { packageRoot } from '../shared/package.js';
 import { readPythonFiles, THREADS } from '../worker/shared/assets.js';
+import { nameChunk } from './chunk-names.js';
 import { copyDeclarations } from './declarations.js';
 import { addDocstrings } from './docstrings.js';
 import { formatNotices, listShippedPackages, SBOM_FILE, toSbom } from './packages.js';
@@ -28,7 +30,12 @@ const ENTRIES: Record<string, string> = {
   opentelemetry: 'src/opentelemetry/index.js',
   raft: 'raft/index.js',
 };
-const PROGRAMS = { command: 'src/cli/main.js', 'manager-thread': 'src/agent/manager-thread.js' };
+const PROGRAMS = {
+  command: 'src/cli/main.js',
+  'manager-thread': 'src/agent/manager-thread.js',
+  // In a file of its own, because V8 takes longer over its patterns than over a whole command.
+  'wide-text': 'src/cli/lib/wide-text.js',
+};
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
   path.endsWith('.pl'),
 );
@@ -45,8 +52,9 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
-  // The bundler follows only the global `require`.
-  [TABLE]: read(TABLE).replace(/^const require = .*$/m, ''),
+  [TABLE]: read(TABLE)
+    .replace(/^const require = .*$/m, '')
+    .replace('./wide-text.js', './wide-text.cjs'),
   'dist/src/shared/package.js': `
     import { dirname } from 'node:path';
     export const packageRoot = () => dirname(dirname(__dirname));
@@ -78,6 +86,7 @@ const forBundlers: Plugin = {
 const FILES_OF_AGENT = `
 function neverCalled() {
   new (require('node:worker_threads').Worker)(__dirname + '/manager-thread.cjs');
+  require('node:fs').readFileSync(__dirname + '/${THREAD_CHUNKS_FILE}');
   require('node:fs').readdirSync(__dirname + '/../src/dashboard');
 }`;
 
@@ -87,7 +96,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const { output } = await build({
     platform: 'node',
     tsconfig: false,
-    external: [...INSTALLED, /\.js\.json$/],
+    external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/],
     makeAbsoluteExternalsRelative: false,
     plugins: [forBundlers],
     checks: { pluginTimings: false },
@@ -112,6 +121,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   return chunks;
 }
 
+rmSync('dist/.cache', { recursive: true, force: true, maxRetries: 3 });
 for (const folder of ['dist/lib', 'dist/bin', 'dist/python']) {
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder);
@@ -123,15 +133,23 @@ const chunks = await bundle({
   output: {
     dir: 'dist/lib',
     entryFileNames: '[name].cjs',
-    chunkFileNames: '[name]-[hash].cjs',
+    chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
     postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
     paths: { 'prom-client': './prom-client.cjs' },
   },
 });
 copyFileSync('src/build/prom-client.cjs', 'dist/lib/prom-client.cjs');
-writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nimport '../lib/command.cjs';\n", {
+// The command is CommonJS, because the loader of ES modules would add a tenth to a short command.
+writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
+writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
   mode: 0o755,
 });
+// The loop also visits the chunks that it adds.
+const threadChunks = new Set(['./manager-thread.cjs']);
+for (const id of threadChunks)
+  for (const [found] of read(`dist/lib/${id}`).matchAll(/(?<=require\(")\.\/[\w.-]+\.cjs/g))
+    threadChunks.add(found);
+write(THREAD_CHUNKS_FILE, JSON.stringify([...threadChunks]));
 // `import` and `require` get the same classes, and the same declarations.
 for (const [name, path] of Object.entries(ENTRIES)) {
   const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`)?.exports.join(', ');

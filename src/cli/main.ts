@@ -13,8 +13,15 @@ async function main([first, ...rest]: string[]): Promise<void> {
   else if (first === '__complete')
     write(await (await import('./complete.js')).complete(rest[0] ?? ''));
   else if (first === '__agent-worker') (await import('./commands/agent.js')).serveWorker();
-  else await (await import('./program.js')).run(process.argv.slice(2));
+  else {
+    if (import.meta.filename.endsWith('.cjs') && !SERVERS.includes(first ?? ''))
+      (await import('../shared/chunk-loader.js')).cacheChunksOfCommand(import.meta.filename);
+    await (await import('./program.js')).run(process.argv.slice(2));
+  }
 }
+
+/** These run for a long time, and some change V8's flags, so they do not use the code cache. */
+const SERVERS = ['agent', 'manager', 'worker', 'dev'];
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>

@@ -18,15 +18,26 @@ export function findNonJson(value: unknown, levels: number): { path: string; kin
   if (kind !== null) return { path: '', kind };
   if (typeof value !== 'object' || value === null) return null;
   if (levels === 0) return { path: '', kind: `circular, or deeper than ${MAX_JSON_DEPTH} levels` };
-  const isArray = Array.isArray(value);
-  for (const key of isArray ? value.keys() : Object.keys(value)) {
+  // PERF: an input of 128 KiB has thousands of parts, most of them strings and numbers. Two plain
+  // loops that pass over those without a call are much faster than one loop for both kinds.
+  if (Array.isArray(value)) {
+    for (let index = 0; index < value.length; index++) {
+      const found = isJsonPrimitive(value[index]) ? null : findNonJson(value[index], levels - 1);
+      if (found !== null) return { ...found, path: `[${index}]${found.path}` };
+    }
+    return null;
+  }
+  for (const key in value) {
     const part = (value as Record<string, unknown>)[key];
-    const found = part === undefined && !isArray ? null : findNonJson(part, levels - 1);
-    if (found !== null)
-      return { ...found, path: `${isArray ? `[${key}]` : `.${key}`}${found.path}` };
+    if (part === undefined || isJsonPrimitive(part) || !Object.hasOwn(value, key)) continue;
+    const found = findNonJson(part, levels - 1);
+    if (found !== null) return { ...found, path: `.${key}${found.path}` };
   }
   return null;
 }
+
+const isJsonPrimitive = (value: unknown): boolean =>
+  typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
 
 /** An instance of a class passes if its fields are all that it holds, as in a DTO. */
 function describeNonJson(value: unknown): string | null {

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto';
 import { QuorateError } from '../protocol/errors.js';
 
 /**
@@ -10,5 +9,10 @@ import { QuorateError } from '../protocol/errors.js';
 export function toTaskId(key: string): string {
   if (typeof key !== 'string' || key === '')
     throw new QuorateError('invalidRequest', 'toTaskId: expected a string that is not empty');
-  return createHash('sha256').update(key).digest('hex').slice(0, 32);
+  return process
+    .getBuiltinModule('node:crypto')
+    .createHash('sha256')
+    .update(key)
+    .digest('hex')
+    .slice(0, 32);
 }

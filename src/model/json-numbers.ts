@@ -32,12 +32,43 @@ export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(tex
 
 const INTEGER = /^-?\d+$/;
 /** PERF: V8 skips through a text much faster if the first eight characters are spelled out. */
-const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/;
-const LONG_EXPONENT = /[eE][+-]?\d\d\d+(?![\w"-])/;
-/** Up to 15 digits always survive, unless the exponent is extreme. May match within a string. */
-const hasLongNumber = (text: string): boolean => MANY_DIGITS.test(text) || LONG_EXPONENT.test(text);
+const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/g;
+const LONG_EXPONENT = /[eE][+-]?\d\d\d+(?![\w"-])/g;
+const NUMBER_CHARACTERS = '0123456789.eE+-';
+const WHITESPACE = ' \n\r\t';
 /** Deeper values are rejected by every caller. */
 const MAX_DEPTH = 256;
+
+/**
+ * Up to 15 digits always survive, unless the exponent is extreme. This never misses a longer number,
+ * but it can mistake a part of a string for one, as in "[1234567890123456]".
+ */
+const hasLongNumber = (text: string): boolean =>
+  matchesValue(MANY_DIGITS, text) || matchesValue(LONG_EXPONENT, text);
+
+/**
+ * Whether `pattern` matches in a place where JSON could have a number. PERF: hashes and ids in
+ * strings often contain 16 digits, and would otherwise start the slow search for long numbers.
+ */
+function matchesValue(pattern: RegExp, text: string): boolean {
+  pattern.lastIndex = 0;
+  for (let match = pattern.exec(text); match !== null; match = pattern.exec(text)) {
+    const start = skip(text, match.index, -1, NUMBER_CHARACTERS);
+    const end = skip(text, match.index, 1, NUMBER_CHARACTERS);
+    const before = text[skip(text, start, -1, WHITESPACE)] ?? '[';
+    const after = text[skip(text, end, 1, WHITESPACE)] ?? ']';
+    if ('[,:'.includes(before) && ',]}'.includes(after)) return true;
+    pattern.lastIndex = end;
+  }
+  return false;
+}
+
+/** Moves from `index` in the direction of `step` to the first character that is not listed. */
+function skip(text: string, index: number, step: 1 | -1, characters: string): number {
+  let at = index;
+  while (at >= 0 && at < text.length && characters.includes(text[at] as string)) at += step;
+  return at;
+}
 
 /** May throw to reject the text of a number. It gets at least those that a double cannot hold. */
 type NumberCheck = (text: string) => void;

@@ -3,7 +3,6 @@
  * readers do this, and the API for plain JSON, searches and error groups. `apply` never does.
  */
 import { isUtf8 } from 'node:buffer';
-import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import {
@@ -34,7 +33,8 @@ shareAcrossCopies(InvalidPayloadError, 'InvalidPayloadError');
 /** PERF: the fastest setting, which also passes quickly over data that does not shrink. */
 const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };
 
-const hash = (bytes: Uint8Array): string => createHash('sha256').update(bytes).digest('base64');
+const hash = (bytes: Uint8Array): string =>
+  process.getBuiltinModule('node:crypto').createHash('sha256').update(bytes).digest('base64');
 
 function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
   const compressed =

@@ -100,12 +100,13 @@ const ASCII = /^[ -~…]*$/;
 const MAX_MEASURED_LENGTH = 2048;
 /** The Unicode libraries slow down the start, so they are loaded only for text beyond ASCII. */
 const require = createRequire(import.meta.url);
+const loadWideText = () => require('./wide-text.js') as typeof import('./wide-text.js');
 
 /** The width of `text` in terminal cells, without colours. */
 function displayWidth(text: string): number {
   const bare = text.replace(COLOUR, '');
   if (ASCII.test(bare)) return bare.length;
-  const stringWidth = (require('string-width') as typeof import('string-width')).default;
+  const { stringWidth } = loadWideText();
   return (
     stringWidth(bare.slice(0, MAX_MEASURED_LENGTH)) + Math.max(0, bare.length - MAX_MEASURED_LENGTH)
   );
@@ -116,7 +117,7 @@ function cut(text: string, width: number): string {
   if (width === Number.POSITIVE_INFINITY || displayWidth(text) <= width) return text;
   const bare = text.replace(COLOUR, '').slice(0, MAX_MEASURED_LENGTH);
   if (ASCII.test(bare)) return `${bare.slice(0, width - 1)}…`;
-  const truncate = (require('cli-truncate') as typeof import('cli-truncate')).default;
+  const { truncate } = loadWideText();
   const kept = truncate(bare, width);
   // cli-truncate keeps a wide character that fits only by half.
   return displayWidth(kept) > width ? truncate(bare, width - 1) : kept;

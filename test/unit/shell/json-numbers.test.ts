@@ -50,3 +50,26 @@ t.test('numbers in inputs and results keep their value', async (t) => {
     { seed: 1, numRuns: 300 },
   );
 });
+
+t.test('digits in strings neither hide a large number nor become one', async (t) => {
+  const text = fc.string({ unit: fc.constantFrom(...'"\\[]{},: e-.a', LARGE, 'e999') });
+  const space = fc.string({ unit: fc.constantFrom(...' \n\r\t'), maxLength: 2 });
+  const number = fc.constantFrom(LARGE, `-${LARGE}`, '0.1234567890123456789', '1e-999');
+  fc.assert(
+    fc.property(text, space, number, (string, gap, digits) => {
+      const [quoted, spaced] = [JSON.stringify(string), `${gap}${digits}${gap}`];
+      const shapes = [
+        (value: string) => value,
+        (value: string) => `[${value},${quoted}]`,
+        (value: string) => `[${quoted},${value}]`,
+        (value: string) => `{${quoted}:${value}}`,
+      ];
+      return (
+        parsePayload(quoted) === string &&
+        shapes.every((shape) => stringifyJson(parsePayload(shape(spaced))) === shape(digits))
+      );
+    }),
+    { seed: 1, numRuns: 500 },
+  );
+  t.pass();
+});

@@ -1,0 +1,24 @@
+import { statSync } from 'node:fs';
+import { relative } from 'node:path';
+
+/** The package of a bundled file, or the folder of one of our own, such as `manager` or `raft`. */
+function getArea(id: string): string {
+  const path = relative('.', id).replaceAll('\\', '/');
+  const found = /.*node_modules\/(?:@[^/]+\/)?([^/]+)|^dist\/(?:src\/)?([\w-]+)/.exec(path);
+  return found?.[1] ?? found?.[2] ?? 'bundler';
+}
+
+/**
+ * Names a chunk for the stack traces of users: where most of its code comes from, its main module,
+ * and the release, as in `client-check-input.0.7.0.cjs`. The release keeps a running process from
+ * loading a chunk of another release after its package has been replaced.
+ */
+export function nameChunk(name: string, moduleIds: readonly string[], release: string): string {
+  const bytes = new Map<string, number>();
+  for (const id of moduleIds) {
+    const size = id.startsWith('\0') ? 0 : (statSync(id, { throwIfNoEntry: false })?.size ?? 0);
+    bytes.set(getArea(id), (bytes.get(getArea(id)) ?? 0) + size);
+  }
+  const [area = name] = [...bytes].sort((a, b) => b[1] - a[1])[0] ?? [];
+  return `${name.startsWith(area) ? name : `${area}-${name}`}.${release}.cjs`;
+}

@@ -62,6 +62,8 @@ export const RULES = {
   errorDetails: { since: 2 },
   /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */
   explicitLostAttempts: { since: 2 },
+  /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
+  haltRetryPassesKey: { since: 4 },
   /** A queue that fills half of the state leaves the last tenth to other queues. */
   largeQueueLeavesSpace: { since: 2 },
   /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */

@@ -2,8 +2,10 @@ import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { groupSeqOf, type Task } from '../../model/model.js';
 import { type Halt, queueOf } from '../../model/queue.js';
+import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { findTask } from '../queries/views.js';
+import { findAwaited } from '../queries/waits.js';
 import { indexHalt, removeHalt } from '../state/queues/halts.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 
@@ -31,6 +33,31 @@ export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): voi
 /** The halt at a failed task, which has the place that a retry gives it. */
 export const findOwnHalt = ({ queues }: ClusterState, id: TaskId): Halt | undefined =>
   queues.halts.get(id)?.halt;
+
+/**
+ * Whether the task `waiter` cannot finish before `failed` is retried, because the waiter, or a task
+ * for which it waits, is behind a halt at `failed` or at a member of `failed`. Such a waiter must
+ * not block that retry with its unique key, or each of the two would wait for the other.
+ */
+export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskId): boolean {
+  if (state.queues.halts.size === 0 || !hasRule(state, 'haltRetryPassesKey')) return false;
+  const ownHalt = findOwnHalt(state, failed);
+  if (ownHalt === undefined && !state.queues.keptByHalts.has(failed)) return false;
+  const isBehindHalt = (id: TaskId): boolean => {
+    const task = state.tasks.get(id);
+    if (task?.status.state !== 'pending' || task.options.kind !== 'job') return false;
+    const halt = ownHalt ?? task.schedulingClass.queueEntry.halts.get(task.own.group)?.first?.halt;
+    return (
+      halt?.queue === queueOf(task) &&
+      halt.group === task.own.group &&
+      halt.groupSeq < groupSeqOf(task) &&
+      (halt === ownHalt || halt.needs.includes(failed))
+    );
+  };
+  if (isBehindHalt(waiter)) return true;
+  const awaited = findAwaited(state, [waiter]);
+  return awaited !== null && [...awaited.ends].some(isBehindHalt);
+}
 
 /**
  * Lets a group continue without this failed task, and without those that failed before it in the

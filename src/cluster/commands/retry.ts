@@ -46,7 +46,7 @@ import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.
 import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
 import { removeHalt } from '../state/queues/halts.js';
 import { findOldPlace } from '../state/queues/groups.js';
-import { findOwnHalt } from './halts.js';
+import { findOwnHalt, waitsForRetry } from './halts.js';
 import { readTexts } from '../state/texts.js';
 
 /** A retry writes a pack of finished tasks again. */
@@ -244,7 +244,8 @@ function reopenOnRequest(
 function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): number {
   const { state } = context;
   const { epoch, attempts, original, history, generation } = finished.status;
-  const { links, unique } = finished.own;
+  const { links } = finished.own;
+  const unique = passesKeyHolder(state, finished) ? null : finished.own.unique;
   const workflow = workflowOf(finished);
   const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
   removeHalt(state.queues, finished.id);
@@ -255,6 +256,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
   const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
+    unique,
   });
   addTask(context, spec, {
     status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation, groupSeq },
@@ -320,23 +322,37 @@ function reopenParent(context: ApplyContext, task: Task, dependents: boolean): O
     : rejected(task.id, `its workflow ${id} is stopping its tasks: wait until it has finished`);
 }
 
+/**
+ * Whether the task's key belongs to a task that waits behind its halt. The holder then keeps the
+ * key, and the retried task runs without a key. The order of their group keeps the two apart.
+ */
+function passesKeyHolder(state: ClusterState, task: Task): boolean {
+  const { unique } = task.own;
+  const holder = unique && state.uniqueKeys.getHolder(scopedKey(task, unique.key), state.nowMs);
+  return holder?.retained === null && waitsForRetry(state, holder.taskId, task.id);
+}
+
 /** A retry takes no key from another task. Only a member can join that task instead. */
-function checkKey({ uniqueKeys, nowMs }: ClusterState, task: Task): Outcome | null {
+function checkKey(state: ClusterState, task: Task): Outcome | null {
+  const { uniqueKeys, nowMs } = state;
   const { unique, links } = task.own;
   if (unique === null || (links?.parent !== undefined && unique.onConflict === 'ignore'))
     return null;
   const holder = uniqueKeys.getHolder(scopedKey(task, unique.key), nowMs)?.taskId ?? task.id;
-  return holder === task.id
+  return holder === task.id || passesKeyHolder(state, task)
     ? null
     : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
 }
 
 /** A run follows the present `overlap` of its schedule, although it may lack the key for that. */
-function checkOverlap({ schedules }: ClusterState, task: Task): Outcome | null {
+function checkOverlap(state: ClusterState, task: Task): Outcome | null {
+  const { schedules } = state;
   const schedule = schedules.get(scheduleId(task.options.scheduleId));
   if (schedule === undefined || !isRunOf(schedule, task)) return null;
   const key = schedule.task.own.unique?.key;
-  const holder = schedules.findOverlapping(schedule)[0]?.id;
+  const holder = schedules
+    .findOverlapping(schedule)
+    .find(({ id }) => !waitsForRetry(state, id, task.id))?.id;
   return key && holder ? { code: 'uniqueConflict', taskId: task.id, key, holder } : null;
 }
 

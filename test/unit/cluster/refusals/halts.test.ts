@@ -3,7 +3,7 @@ import t from '../../../exact-tap.js';
 import { selectPurge } from '../../../../src/cluster/queries/retention.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
-import { submit } from '../helpers.js';
+import { NEWEST_VERSION, submit } from '../helpers.js';
 import {
   add,
   array,
@@ -12,9 +12,11 @@ import {
   children,
   deleteTask,
   job,
+  putSchedule,
   retry,
   setQueue,
   Story,
+  trigger,
   withLinks,
   workflow,
 } from './story.js';
@@ -138,4 +140,66 @@ t.test('tasks without a group are ordered and halted as one group', async (t) =>
   c.refuses(assign('c'), { code: 'assigned', epochs: [0] });
   t.equal(c.accepts(submit('x', G)).drain(), 'x');
   t.equal(c.accepts(retry('b')).drain(), 'b c');
+});
+
+for (const onConflict of ['reject', 'ignore', 'replace', 'coalesce'] as const)
+  t.test(
+    `a task behind the halt keeps its key, but does not block the retry: ${onConflict}`,
+    async (t) => {
+      const keyed = { ...G, unique: { key: 'k', onConflict } };
+      const c = new Halting(submit('a', keyed));
+      t.equal(c.drain('a'), 'a');
+      c.accepts(submit('b', keyed), retry('a'));
+      t.same(c.state.uniqueKeys.getUnfinished('k', [job('b')]), ['b']);
+      t.equal(c.drain('a'), 'a');
+      t.equal(c.accepts(retry('a')).drain(), 'a b');
+    },
+  );
+
+t.test('a key still blocks the retry if its holder is not behind the halt', async (t) => {
+  const unique = { key: 'k' };
+  const conflict = { code: 'uniqueConflict', holder: 'b' } as const;
+  const c = new Halting(submit('a', { ...G, unique }));
+  t.equal(c.drain('a'), 'a');
+  c.accepts(submit('b', { group: 'other', unique })).refuses(retry('a'), conflict);
+  t.equal(c.drain(), 'b');
+  t.equal(c.accepts(retry('a')).drain(), 'a');
+});
+
+t.test('before the upgrade is finished, a key behind the halt blocks the retry', async (t) => {
+  const keyed = { ...G, unique: { key: 'k' } };
+  const c = new Halting(submit('a', keyed));
+  t.equal(c.drain('a'), 'a');
+  for (const { state } of c.replicas) state.version = { ...NEWEST_VERSION, number: 3 };
+  c.accepts(submit('b', keyed)).refuses(retry('a'), { code: 'uniqueConflict', holder: 'b' });
+});
+
+for (const overlap of ['skip', 'replace'] as const) {
+  const unique = { key: 's', onConflict: overlap === 'skip' ? 'reject' : overlap } as const;
+
+  t.test(`the next run of a schedule does not block the retry: ${overlap}`, async (t) => {
+    const c = new Halting(putSchedule({ overlap, task: job('', { ...G, unique }) }), trigger('a'));
+    t.equal(c.drain('a'), 'a');
+    t.equal(c.accepts(trigger('b'), retry('a')).drain('a'), 'a');
+    t.equal(c.accepts(retry('a')).drain(), 'a b');
+  });
+
+  for (const retried of ['a', 'a:x'])
+    t.test(`nor does the next run of a workflow: ${overlap}, retry ${retried}`, async (t) => {
+      const flow = workflow('', job(':x', G));
+      const task = { ...flow, own: { ...flow.own, unique: job('', { unique }).own.unique } };
+      const c = new Halting(putSchedule({ overlap, task }), trigger('a'));
+      t.equal(c.drain('a:x'), 'a:x');
+      t.equal(c.accepts(trigger('b')).drain(), '');
+      t.equal(c.accepts(retry(retried)).drain(), 'a:x b:x');
+      t.equal(c.state.tasks.size, 0);
+    });
+}
+
+t.test('a member with a key passes the member of a later workflow', async (t) => {
+  const member = job(':x', { ...G, unique: { key: 'k', onConflict: 'ignore' } });
+  const c = new Halting(add(workflow('a', member)));
+  t.equal(c.drain('a:x'), 'a:x');
+  t.equal(c.accepts(add(workflow('b', member))).drain(), '');
+  t.equal(c.accepts(retry('a')).drain(), 'a:x b:x');
 });

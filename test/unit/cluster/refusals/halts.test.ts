@@ -170,7 +170,8 @@ t.test('before the upgrade is finished, a key behind the halt blocks the retry',
   const keyed = { ...G, unique: { key: 'k' } };
   const c = new Halting(submit('a', keyed));
   t.equal(c.drain('a'), 'a');
-  for (const { state } of c.replicas) state.version = { ...NEWEST_VERSION, number: 3 };
+  for (const { state } of [c.leader, c.follower, c.restarted])
+    state.version = { ...NEWEST_VERSION, number: 3 };
   c.accepts(submit('b', keyed)).refuses(retry('a'), { code: 'uniqueConflict', holder: 'b' });
 });
 

@@ -80,6 +80,15 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     queue.name,
   );
   let [held, open] = [0, 0];
+  const heldGroups = [...queue.groups.values()].filter(({ lanes }) =>
+    [...lanes.values()].some((lane) => lane.held > 0),
+  );
+  same('a queue counts its held groups', queue.heldGroups.size, heldGroups.length);
+  invariant(
+    heldGroups.every((group) => queue.heldGroups.has(group)),
+    'a queue indexes its held groups',
+    queue.name,
+  );
   for (const group of queue.groups.values()) {
     grouped -= checkGroup(state, group);
     for (const lane of group.lanes.values()) {

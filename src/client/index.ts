@@ -23,7 +23,7 @@ export { InvalidPayloadError } from '../shared/payload.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { Alert, AlertCode } from '../model/alert.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
-export type { QueueOptions, QueueView } from '../protocol/schemas/queues.js';
+export type { GroupView, QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { Verification } from '../protocol/schemas/managers.js';
 export type { VerifyOptions } from './verify.js';
 export type { Random } from '../shared/random.js';

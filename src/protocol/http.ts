@@ -242,6 +242,21 @@ const ROWS = {
     query: Query({ range: Type.Enum(overview.THROUGHPUT_RANGES) }),
     response: overview.QueueHistorySchema,
   },
+  listGroups: {
+    query: Query({
+      order: Type.Enum([...queues.GROUP_ORDERS], {
+        description:
+          'wait (the default): the longest wait first. backlog: the largest backlog first',
+      }),
+      limit: Type.Integer({ minimum: 1, maximum: 100, description: 'The default is 20' }),
+      group: Type.String({
+        minLength: 1,
+        maxLength: 128,
+        description: 'Only this group. If it has no unfinished tasks, its counts are 0',
+      }),
+    }),
+    response: queues.GroupsResponseSchema,
+  },
   upsertQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
   updateQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
   resetQueue: { response: queues.QueueViewSchema },

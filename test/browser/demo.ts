@@ -33,7 +33,7 @@ export interface Demo {
   inspect(t: Test, page: Page, name: string): Promise<void>;
 }
 
-const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
+export const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const NARROW = { width: 320, height: 700 };
 

@@ -292,6 +292,11 @@ export const PARTS: readonly Part[] = [
     args: [...TEST, DASHBOARD_TEST],
   },
   {
+    name: 'incidents-queues',
+    what: 'the causes of two incidents, all receivers down and one customer stuck, are found in three clicks or two commands',
+    args: [...TEST, 'dist/test/browser/incidents-queues.long.js'],
+  },
+  {
     name: 'ai-agent',
     what: 'examples/ai-agent in Chromium repeats no finished call and no text when its worker is killed',
     args: [...TEST, AI_AGENT_TEST],

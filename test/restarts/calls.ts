@@ -422,6 +422,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       return { ...byId(id), body: { name } };
     },
   },
+  listGroups: { weight: 1, request: (_, { one }) => byId(one(...QUEUES)) },
   getQueueHistory: { weight: 1, request: (_, { one }) => byId(one(...QUEUES)) },
   listCheckpoints: { weight: 1, request: (_, { taskId }) => byId(taskId()) },
   updateTask: {

@@ -1,7 +1,12 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
-import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
+import {
+  GROUP_ORDERS,
+  type GroupOrder,
+  type QueueOptions,
+  type QueueView,
+} from '../../protocol/schemas/queues.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -22,6 +27,7 @@ import {
   printResult,
 } from '../lib/output.js';
 import { formatOldest, formatQueues, formatState, formatPercent } from '../lib/queue-table.js';
+import { formatGroup, formatGroups } from '../lib/group-table.js';
 import { parseId } from '../lib/parse.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
@@ -30,6 +36,8 @@ import { formatOptions } from '../../model/options/option.js';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
+  readonly groups?: GroupOrder;
+  readonly group?: string;
 }
 
 function parseSettings(flags: FlagValues): QueueOptions {
@@ -59,11 +67,29 @@ export function command(): Command {
         'show how many tasks finished and attempts failed over this time',
       ).choices(THROUGHPUT_RANGES),
     )
+    .addOption(
+      new Option(
+        '--groups [order]',
+        "list the queue's 100 groups with the longest wait, or the largest backlog",
+      )
+        .choices(GROUP_ORDERS)
+        .preset('wait')
+        .conflicts(['history', 'group']),
+    )
+    .addOption(
+      new Option(
+        '--group <name>',
+        'show the counts of one group of the queue, and what holds it back',
+      ).conflicts('history'),
+    )
     .action((name: string | undefined, flags: Flags) =>
       withClient(flags, async (client) => {
         if (flags.history !== undefined) return showHistory(client, name, flags.history, flags);
-        if (name !== undefined)
-          return printResult(flags, await client.queues.get(parseId(name, 'queue')), formatQueue);
+        if (name !== undefined) return showQueue(client, parseId(name, 'queue'), flags);
+        if (flags.groups !== undefined || flags.group !== undefined)
+          throw new UsageError(
+            'groups belong to a queue: name it first, as in quorate queues mail --groups',
+          );
         const ifEmpty = 'no queues yet; a submit creates its queue';
         printList(flags, await client.queues.list(), formatQueues, ifEmpty);
       }),
@@ -139,6 +165,33 @@ function formatRecent({ recent }: QueueView): [string, string][] {
     ],
     ['wait', meanWaitMs === null ? '-' : `${waits} ${window}`],
   ];
+}
+
+const MAX_LISTED_GROUPS = 100;
+/** Below the fields of a queue. */
+const FIRST_GROUPS = 5;
+
+async function showQueue(client: Client, name: string, flags: Flags): Promise<void> {
+  const { group, groups: order, json } = flags;
+  if (group !== undefined)
+    return printResult(flags, await client.queues.getGroup(name, group), formatGroup);
+  if (order !== undefined) {
+    const { groups, total } = await client.queues.getGroups(name, {
+      order,
+      limit: MAX_LISTED_GROUPS,
+    });
+    printList(flags, groups, formatGroups, `no group of queue ${name} has unfinished tasks`);
+    if (total > groups.length)
+      printStderr(`the first ${groups.length} of ${formatCount(total)} groups`);
+    return;
+  }
+  const queue = await client.queues.get(name);
+  printResult(flags, queue, formatQueue);
+  // Managers before 0.7.0 have neither `retrying` nor a list of groups.
+  if (json === true || queue.groups === 0 || queue.backlog === 0 || queue.retrying === undefined)
+    return;
+  const { groups } = await client.queues.getGroups(name, { limit: FIRST_GROUPS });
+  if (groups.length > 0) print(`\n${formatGroups(groups)}`);
 }
 
 async function showHistory(

@@ -1,4 +1,4 @@
-import type { QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
+import type { GroupView, QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
@@ -35,6 +35,32 @@ export class QueuesApi {
    */
   getHistory(name: string, query: QueryOf<'getQueueHistory'> = {}): Promise<QueueHistory> {
     return this.#caller.request('getQueueHistory', { params: { id: name }, query });
+  }
+
+  /**
+   * The groups of a queue with the longest waits, or with `order: 'backlog'` those with the largest
+   * backlogs. Returns at most `limit` groups (default 20, at most 100), and the number of all.
+   *
+   * @throws QuorateError permissionDenied if the token is limited to other queues.
+   */
+  getGroups(
+    name: string,
+    query: Omit<QueryOf<'listGroups'>, 'group'> = {},
+  ): Promise<{ groups: GroupView[]; total: number }> {
+    return this.#caller.request('listGroups', { params: { id: name }, query });
+  }
+
+  /**
+   * The counts of one group of a queue, and what holds the group back. This does not list its tasks,
+   * so it is cheap for a group of any size. A group without unfinished tasks has counts of 0.
+   *
+   * @throws QuorateError permissionDenied if the token is limited to other queues.
+   */
+  async getGroup(name: string, group: string): Promise<GroupView> {
+    // Without a group in the query, the response would begin with some other group.
+    const query = { group: group ?? '' };
+    const { groups } = await this.#caller.request('listGroups', { params: { id: name }, query });
+    return groups[0] as GroupView;
   }
 
   /**

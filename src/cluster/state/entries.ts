@@ -257,6 +257,8 @@ export interface QueueEntry extends LimitedEntry {
   readonly due: WaitTimes;
   readonly classes: Set<SchedulingClass>;
   readonly groups: Map<string, GroupEntry>;
+  /** The groups whose limits or order hold back due tasks, in the order in which that began. */
+  readonly heldGroups: Set<GroupEntry>;
 }
 
 /** The place of a group in the round of its queue (queues/groups.ts). Not stored. */

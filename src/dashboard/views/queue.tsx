@@ -6,6 +6,7 @@ import { type Figure, FigureList } from '../components/figure.js';
 import { OutOfScope } from '../components/out-of-scope.js';
 import { QueueActions } from '../components/queues/actions.js';
 import { Cause, Failing, Settings, TaskCounts } from '../components/queues/details.js';
+import { Groups } from '../components/queues/groups.js';
 import { History } from '../components/queues/history.js';
 import { LimitsDialog } from '../components/queues/limits-dialog.js';
 import {
@@ -56,6 +57,7 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
           <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
           <Figures queue={queue} />
+          {(queue.groups > 0 || query['group']) && <Groups queue={queue} query={query} />}
           <History queue={id} query={query} />
           <div class="beside">
             <TaskCounts queue={queue} />

@@ -28,6 +28,11 @@ export const queueRoutes = {
     path: '/v1/queues/:id/history',
     summary: 'The backlog, wait and run time of a queue in each interval of a range (default 1h)',
   },
+  listGroups: {
+    ...LEADER_READ,
+    path: '/v1/queues/:id/groups',
+    summary: 'The groups of a queue with the longest waits or the largest backlogs, or one group',
+  },
   upsertQueue: {
     ...OPERATE,
     method: 'POST',

@@ -138,3 +138,53 @@ export const QueuesResponseSchema = Type.Object({
   cursor: Nullable(Type.String()),
   revision: Type.Integer(),
 });
+
+export const GROUP_ORDERS = ['wait', 'backlog'] as const;
+export type GroupOrder = (typeof GROUP_ORDERS)[number];
+
+const GroupViewSchema = Type.Object({
+  name: Type.String({ description: 'Empty for the tasks of an ordered queue that have no group' }),
+  running: Type.Integer({ description: 'Its tasks that are running or assigned to a node' }),
+  pending: Type.Integer({ description: 'Its pending tasks, for any reason' }),
+  backlog: Type.Integer({ description: 'Its pending tasks that are due' }),
+  retrying: Type.Integer({ description: 'Its tasks that wait for a retry, as for a queue' }),
+  oldestDueAgeMs: Type.Integer({
+    description:
+      'The longest wait among up to 1000 tasks from the front of its backlog; 0 without a backlog',
+  }),
+  bottleneck: Nullable(
+    Type.Object(
+      {
+        code: Type.Enum(
+          ['concurrency', 'rateLimit', 'postponed', 'ordered', 'halted', 'queue', 'turn'],
+          {
+            description:
+              'queue: a pause or limit of the whole queue. turn: only a node is missing. The others concern this group alone',
+          },
+        ),
+        detail: Type.String({
+          description: 'For people, such as "concurrency limit: 2 at a time"',
+        }),
+        taskId: Type.Optional(
+          Type.String({
+            description: 'With `ordered` and `halted`: the task that the others wait for',
+          }),
+        ),
+      },
+      { description: 'What holds back its backlog. Null if it has no backlog and is not halted' },
+    ),
+  ),
+  runningTasks: Type.Array(Type.Object({ id: Type.String(), since: Type.Number() }), {
+    description: 'Up to five of the tasks that occupy its limit, the longest running first',
+  }),
+});
+/**
+ * The unfinished tasks of one group in one queue, and what holds them back. Durations are
+ * milliseconds, and times are milliseconds since 1970.
+ */
+export type GroupView = Static<typeof GroupViewSchema>;
+
+export const GroupsResponseSchema = Type.Object({
+  groups: Type.Array(GroupViewSchema),
+  total: Type.Integer({ description: 'The number of all groups of the queue, as in its `groups`' }),
+});

@@ -443,7 +443,7 @@ export const ExplanationSchema = Type.Object({
   position: Nullable(
     Type.Integer({
       description:
-        'From 1, among the due tasks of its queue and group that could use the same nodes. null unless it is due and has such nodes',
+        'From 1, among the due tasks of its queue that could use the same nodes. If several groups take turns, it is an estimate. null unless it is due and has such nodes',
     }),
   ),
   competing: Type.Array(

@@ -1,18 +1,16 @@
-import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
-import { urgentFirst } from '../../cluster/state/queues/groups.js';
+import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
 import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
-import { countBefore, firstUngrouped } from '../../cluster/state/walk.js';
-import { groupSeqOf, placeOf, type Task } from '../../model/model.js';
+import { firstUngrouped } from '../../cluster/state/walk.js';
+import type { Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { Scope } from '../nodes/node-index.js';
 import type { Scheduler } from '../scheduler.js';
+import { estimatePosition } from './position.js';
 import { isJob } from '../../model/kind.js';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;
-
-const submittedFirst = (a: Task, b: Task): boolean => groupSeqOf(a) < groupSeqOf(b);
 
 /**
  * The other jobs on `nodes`, which are those that could run the due job.
@@ -26,8 +24,6 @@ export function findCompetition(
   { nowMs, canSee }: { readonly nowMs: ClusterTime; canSee(queue: string): boolean },
 ): Pick<Explanation, 'position' | 'competing'> {
   const { state } = scheduler;
-  const { priority } = task.options;
-  const { group } = task.own;
   const rows = new Map<string, Competitor>();
   const rowOf = (queue: string): Competitor => {
     if (!rows.has(queue)) rows.set(queue, createRow(queue));
@@ -37,16 +33,13 @@ export function findCompetition(
     for (const { schedulingClass } of assigned.values())
       if (isJob(schedulingClass.options)) rowOf(schedulingClass.queue).running++;
   const competes = createOverlapTest(scheduler, nodes);
-  const lanes = own.queueEntry.groups.get(group)?.lanes;
-  const goesFirst = own.queueEntry.settings.ordered ? submittedFirst : urgentFirst;
-  let position = 1;
+  const ofSameQueue: SchedulingClass[] = [];
   for (const other of state.queues.active) {
     if (!isJob(other.options)) continue;
     const isSameQueue = other.queue === own.queue;
     if (!isSameQueue && findQueueBlocker(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
-    if (isSameQueue && group === '') position += countBefore(other, priority, placeOf(task));
-    for (const each of lanes?.get(other)?.due.items ?? []) if (goesFirst(each, task)) position++;
+    if (isSameQueue) ofSameQueue.push(other);
     const isCounted = other === own && isInOpenList(scheduler, task, own);
     const pending = other.placeable - other.heldByGroup - Number(isCounted);
     if (pending <= 0) continue;
@@ -58,6 +51,7 @@ export function findCompetition(
   const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
   visible.sort((a, b) => b.pending + b.running - a.pending - a.running);
   const rest = visible.splice(MAX_LISTED_QUEUES);
+  const position = estimatePosition(state.tasks.get(task.id) as TaskEntry, ofSameQueue, nowMs);
   return { position, competing: rest.length > 0 ? [...visible, rest.reduce(addRows)] : visible };
 }
 

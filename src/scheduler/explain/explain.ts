@@ -425,8 +425,13 @@ function formatFacts(
   { position, competing, reservation, recentWaits }: Explanation,
 ): string[] {
   const facts: string[] = [];
-  const group = task.own.group === '' ? '' : `group ${task.own.group} of `;
-  if (position !== null) facts.push(`It is number ${position} in ${group}queue ${queueOf(task)}.`);
+  const { group } = task.own;
+  if (position !== null)
+    facts.push(
+      group === ''
+        ? `It is number ${position} in queue ${queueOf(task)}.`
+        : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any others.`,
+    );
   for (const { queue, running, pending, maxPriority } of competing)
     facts.push(
       `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running and ${pending} ${queue === queueOf(task) ? 'more ' : ''}pending${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,

@@ -4,7 +4,7 @@ import type { Demo } from '../demo.js';
 export default async (t: Test, demo: Demo): Promise<void> => {
   const { client } = demo;
   const page = await demo.open('admin', '/failures');
-  const groups = page.locator('article');
+  const groups = page.locator('.error-groups article');
   await groups.first().waitFor();
   const first = groups.filter({ hasText: 'Stack trace' }).first();
   t.notOk(await first.locator('.stack').isVisible(), 'a stack is folded');

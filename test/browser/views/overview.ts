@@ -57,17 +57,17 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await queues.getByRole('button', { name: 'Pause mail' }).waitFor();
   t.same(await queues.getByRole('rowheader').allInnerTexts(), ['mail']);
   t.notMatch(await scoped.getByRole('main').innerText(), /reports|billing|webhooks/);
-  await scoped.getByRole('slider').waitFor();
+  await scoped.getByRole('slider', { name: 'Finished tasks over time' }).waitFor();
   await demo.inspect(t, scoped, 'overview-scoped');
   await scoped.getByRole('link', { name: 'Nodes' }).click();
   await scoped.getByText('Your token is limited to the queue mail.').waitFor();
 };
 
 async function readChart(t: Test, page: Page): Promise<void> {
-  const chart = page.getByRole('slider');
+  const chart = page.getByRole('slider', { name: 'Finished tasks over time' });
   const readout = page.locator('.readout');
   await page.getByRole('link', { name: '6 hours' }).click();
-  await page.getByText('One bar is 5 min').waitFor();
+  await page.getByText('One bar is 5 min').first().waitFor();
   t.match(page.url(), /\/\?range=6h$/);
   await chart.press('Home');
   await page.locator('[aria-valuenow="0"]').waitFor();
@@ -80,7 +80,7 @@ async function readChart(t: Test, page: Page): Promise<void> {
   t.match(`${newest} ${await chart.getAttribute('aria-valuetext')}`, / [1-9][\d,]* succeeded/);
   await chart.blur();
   await readout.waitFor({ state: 'detached' });
-  await page.locator('.u-over').hover();
+  await page.locator('.u-over').first().hover();
   await readout.waitFor();
   t.match(await chart.getAttribute('aria-valuenow'), /^3[56]$/, 'the pointer is in the middle');
 }

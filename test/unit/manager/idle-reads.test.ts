@@ -72,6 +72,7 @@ const getRequests = (
   getTraefikConfig: [() => sim.call(manager, 'getTraefikConfig', {})],
   listQueues: [() => sim.call(manager, 'listQueues', {})],
   getQueue: [() => sim.call(manager, 'getQueue', { params: { id: 'work' } })],
+  listGroups: [() => sim.call(manager, 'listGroups', { params: { id: 'work' } })],
   getQueueHistory: [() => sim.call(manager, 'getQueueHistory', { params: { id: 'work' } })],
   listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),
   getSchedule: eachConsistency((query) =>

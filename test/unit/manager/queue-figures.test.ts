@@ -4,6 +4,7 @@ import { computeWorkflowAlerts } from '../../../src/manager/api/handlers/overvie
 import { taskId } from '../../../src/model/ids.js';
 import type { QueueOptions } from '../../../src/protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { slow } from '../../slow.js';
 import { succeeded, VirtualCluster } from './helpers.js';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
@@ -327,4 +328,71 @@ t.test('a failing queue is shown only to its team, and still after a failover', 
   };
   t.same(await read(team('pay')), [['pay'], 12, 1, 12]);
   t.same(await read(team('other')), [[], 0, 0, 0]);
+});
+
+t.test('the groups of a queue show who waits, and for which tasks', async (t) => {
+  const { sim, call, set, end } = await open(9, 1, { leaseMs: 600_000 });
+  await set('hook', { perGroup: { concurrency: 2 } });
+  const send = async (group: string, count: number) => {
+    for (let at = 0; at < count; at++)
+      await sim.wait(
+        sim.submit(sim.leader, {
+          id: `${group}-${at}`,
+          queue: 'hook',
+          group,
+          backoff: { delay: '1h' },
+        }),
+      );
+    await sim.elapse(500);
+  };
+  await send('stuck', 5);
+  await sim.elapse(31_000);
+  await send('large', 9);
+  await send('flaky', 1);
+  await end('flaky-0', 'failed');
+  const list = async (query = {}) =>
+    (await call(sim.leader, 'listGroups', { params: { id: 'hook' }, query })).groups;
+  t.match(await list(), [
+    {
+      name: 'stuck',
+      running: 2,
+      backlog: 3,
+      bottleneck: { code: 'concurrency' },
+      runningTasks: [{ id: 'stuck-0' }, { id: 'stuck-1' }],
+    },
+    { name: 'large', running: 2, backlog: 7 },
+    { name: 'flaky', pending: 1, backlog: 0, retrying: 1, bottleneck: null },
+  ]);
+  t.match(await list({ limit: 1 }), [{ name: 'stuck' }]);
+  t.match(await list({ order: 'backlog', limit: 1 }), [{ name: 'large' }]);
+  t.match(await list({ group: 'unknown' }), [{ name: 'unknown', pending: 0, running: 0 }]);
+  const { alerts } = await call(sim.leader, 'getAlerts', {});
+  t.match(
+    alerts.find(({ code }) => code === 'queueLate')?.text,
+    /Group "stuck" and 1 other group are held back/,
+  );
+  await set('hook', { ordered: true });
+  t.match(await list({ group: 'stuck' }), [{ bottleneck: { code: 'ordered', taskId: 'stuck-0' } }]);
+});
+
+slow.test('a list of many groups lets other work run, and finds the one at the end', async (t) => {
+  const { sim, call } = await open(1, 1, { leaseMs: 600_000 });
+  await call(sim.leader, 'pause', { body: { queue: 'hook' } });
+  const run = { type: 'handler', name: 'hook' } as const;
+  for (let from = 0; from < 100_000; from += 5000) {
+    const body = Array.from({ length: 5000 }, (_, at) => ({ run, group: `g${from + at}` }));
+    await call(sim.leader, 'submitTasks', { body });
+  }
+  await call(sim.leader, 'submitTask', { body: { run, group: 'g99999' } });
+  const { work } = sim.leader.replica;
+  const resume = work.resume.bind(work);
+  let pauses = 0;
+  work.resume = (...args) => {
+    pauses++;
+    return resume(...args);
+  };
+  const query = { order: 'backlog', limit: 1 } as const;
+  const found = await call(sim.leader, 'listGroups', { params: { id: 'hook' }, query });
+  t.match(found, { total: 100_000, groups: [{ name: 'g99999', backlog: 2 }] });
+  t.ok(pauses >= 30, `it paused ${pauses} times`);
 });

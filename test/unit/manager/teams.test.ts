@@ -92,6 +92,8 @@ t.test('the chart of a team has only its queues', async (t) => {
   t.equal(Math.max(...(await team.cluster.getThroughput()).failed), 0);
   await t.rejects(team.cluster.getThroughput({ queue: 'other' }), DENIED);
   await t.rejects(team.queues.getHistory('other'), DENIED);
+  await t.rejects(team.queues.getGroups('other'), DENIED);
+  await t.rejects(team.queues.getGroup('other', 'acme'), DENIED);
   t.equal((await team.queues.getHistory('billing-echo', { range: '15m' })).intervalMs, 10_000);
 });
 

@@ -57,6 +57,33 @@ t.test('explain names the task ahead in an ordered group', async (t) => {
   t.equal(why(c, 'c').position, 2, 'a priority changes no position there');
 });
 
+t.test('the position of a task is its real turn among all groups', async (t) => {
+  const c = new Cluster();
+  c.register('n', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 } });
+  c.submit('running');
+  c.place();
+  const ids: string[] = [];
+  const add = (id: string, options: Parameters<typeof submit>[1]): void => {
+    ids.push(id);
+    c.apply(submit(id, options));
+  };
+  for (let at = 0; at < 6; at++) add(`large${at}`, { group: 'large' });
+  for (let at = 0; at < 39; at++) add(`single${at}`, { group: `g${at}` });
+  for (let at = 0; at < 3; at++) add(`plain${at}`, {});
+  for (let at = 0; at < 2; at++) add(`last${at}`, { group: 'last' });
+  c.place();
+  const estimates = ids.map((id) => why(c, id).position);
+  const started = ['running'];
+  while (started.length <= ids.length) {
+    c.report(started.at(-1) as string, 'succeeded');
+    started.push(Object.keys(c.place())[0] as string);
+  }
+  t.same(
+    estimates,
+    ids.map((id) => started.indexOf(id)),
+  );
+});
+
 t.test('a raised limit takes effect in the next pass', async (t) => {
   for (const limit of [
     (concurrency: number) => ({ concurrency }),

@@ -239,10 +239,11 @@ export const groupOpensAt = ({ queue, name, bucket, heldUntil }: GroupEntry): Cl
 /** Updates the lanes and the timer of a changed group. Returns whether it can start a task. */
 export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
   const { first, bucket, heldUntil } = group;
-  const { settings } = group.queue;
+  const { settings, heldGroups } = group.queue;
   const { ordered } = settings;
   group.touched = false;
   if (first === null && group.active === 0) {
+    heldGroups.delete(group);
     const { rateLimit } = getGroupLimits(settings, group.name);
     const recoversAt = rateRecoversAt(bucket, rateLimit);
     if (bucket === null && heldUntil === 0) dropGroup(queues, group);
@@ -253,6 +254,7 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
   const isOpen = findGroupLimit(group, nowMs) === null;
   let canStart = false;
+  let isHeld = false;
   for (const lane of group.lanes.values()) {
     const due = lane.due.items.length;
     if (isOpen && !ordered) indexLane(queues, lane, lane.due.first, 0);
@@ -260,7 +262,10 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
       indexLane(queues, lane, first, due - 1);
     else indexLane(queues, lane, undefined, due);
     canStart ||= lane.heapIndex >= 0;
+    isHeld ||= lane.held > 0;
   }
+  if (isHeld) heldGroups.add(group);
+  else heldGroups.delete(group);
   return canStart;
 }
 

@@ -73,6 +73,7 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       due: new WaitTimes(),
       classes: new Set(),
       groups: new Map(),
+      heldGroups: new Set(),
       halts: new Map(),
       wakeAt: 0,
       heapIndex: -1,

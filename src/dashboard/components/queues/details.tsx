@@ -18,7 +18,8 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   rateLimit: 'More workers would not help; a higher rate would.',
   halted: 'Retry that task, or continue without it: quorate queues resume QUEUE --after TASK.',
   ordered: 'A slow or delayed task holds up the later ones of its group.',
-  perGroup: 'More workers would not help; a higher limit for each group would.',
+  perGroup:
+    'More workers would not help. The list of groups below shows who is held back, and by which tasks. If those tasks hang, cancel them or give them a timeout. If they are healthy, a higher limit for each group would help.',
   capacity: 'More workers would help, or a higher weight than that of other queues.',
   nodeSlowed: 'The page of that node shows its errors.',
   noSuchNode: 'The page of a pending task says what is missing.',

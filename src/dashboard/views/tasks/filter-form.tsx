@@ -56,6 +56,7 @@ const PLACEHOLDERS: Filter = {
 };
 const FIELDS: readonly FilterName[] = [
   'queue',
+  'group',
   'handler',
   'nodeId',
   'schedule',
@@ -64,7 +65,7 @@ const FIELDS: readonly FilterName[] = [
   'until',
 ];
 /** Filters that get an input field only if the URL contains them. */
-const RARE_FIELDS: readonly FilterName[] = ['serviceId', 'group', 'key', 'fingerprint'];
+const RARE_FIELDS: readonly FilterName[] = ['serviceId', 'key', 'fingerprint'];
 
 /** The address has dates in UTC, so that it means the same to everybody. The form has local ones. */
 function convertDates(filter: Filter, format: (date: Date) => string): Filter {

@@ -15,6 +15,7 @@ import { eventHandlers } from './events.js';
 import { forward } from './forward.js';
 import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
+import { groupHandlers } from './groups.js';
 import { queueHandlers } from './queues.js';
 import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
@@ -52,6 +53,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...failureHandlers(options),
     ...pauseHandlers(options),
     ...queueHandlers(options),
+    ...groupHandlers(options),
     ...purgeHandlers(options),
     ...prometheusHandlers(options),
     ...tokenHandlers(options),

@@ -70,9 +70,9 @@ const PERIODS: { readonly [ms: number]: string } = {
   86400000: 'a day',
 };
 
-const formatConcurrency = (max: number | null): string =>
+export const formatConcurrency = (max: number | null): string =>
   max === null ? '' : `${max.toLocaleString('en')} at a time`;
-const formatRate = (rate: RateLimit | null): string =>
+export const formatRate = (rate: RateLimit | null): string =>
   rate === null
     ? ''
     : `${rate.max.toLocaleString('en')} ${PERIODS[rate.per] ?? `every ${formatExactDuration(rate.per)}`}`;

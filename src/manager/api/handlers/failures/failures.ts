@@ -50,6 +50,8 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
         parseCursor(replica, cursor),
         queuedSeq,
       );
+      // Retrying tasks are found in the order of their submits, and not of their failures.
+      if (state === 'retrying') tasks.sort((a, b) => (b.finishedAt ?? 0) - (a.finishedAt ?? 0));
       const totals = new ErrorGroupTotals(LIMIT);
       let sliceStartedAt = clock.nowMs();
       for (const task of tasks) {

@@ -61,7 +61,7 @@ export function computeAlerts(
       ? computeUnschedulableAlerts(state, scope)
       : computeNoNodeAlerts(cluster.tasks.pending)),
     ...computeFailingQueueAlerts(replica, scope),
-    ...computeQueueAlerts(queues, cluster.paused),
+    ...computeQueueAlerts(replica, queues, cluster.paused),
     ...computeFailureAlerts(finished),
   ].sort(compareAlerts);
 }

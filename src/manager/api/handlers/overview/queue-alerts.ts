@@ -1,3 +1,4 @@
+import { findMostHeldGroup } from '../../../../cluster/queries/groups.js';
 import { isFull } from '../../../../model/queue.js';
 import { formatDuration } from '../../../../model/durations.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
@@ -36,10 +37,13 @@ export function computeFailingQueueAlerts(replica: Replica, scope: Scope): Alert
 
 /** The queues that are late, halted, full or paused. A few of each are named, and the rest counted. */
 export function computeQueueAlerts(
+  replica: Replica,
   { listed, late }: QueueSummary,
   pauses: Overview['cluster']['paused'],
 ): Alert[] {
-  const alerts = listed.slice(0, Math.min(late, MAX_NAMED_QUEUES)).map(describeLate);
+  const alerts = listed
+    .slice(0, Math.min(late, MAX_NAMED_QUEUES))
+    .map((queue) => describeLate(replica, queue));
   if (late > MAX_NAMED_QUEUES)
     alerts.push(
       warn(
@@ -79,12 +83,29 @@ export function computeQueueAlerts(
   return alerts;
 }
 
-function describeLate({ name, backlog, oldestDueAgeMs, bottleneck }: QueueView): Alert {
+/** A sentence that names the group which its own limit holds back for longest, if there is one. */
+function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): string {
+  const { state } = replica;
+  const queue = state.queues.byName.get(name);
+  if (queue === undefined || (bottleneck?.code !== 'perGroup' && bottleneck?.code !== 'ordered'))
+    return '';
+  const group = findMostHeldGroup(state, queue, replica.clusterMs());
+  if (group === null) return '';
+  const others = queue.heldGroups.size - 1;
+  const who =
+    others === 0
+      ? 'is held back'
+      : `and ${count(others, 'other group', 'other groups')} are held back`;
+  return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: quorate queues ${name} --groups`;
+}
+
+function describeLate(replica: Replica, queue: QueueView): Alert {
+  const { name, backlog, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = count(backlog, 'task waits,', 'tasks wait, the oldest');
   return warn(
     'queueLate',
-    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.`,
+    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeHeldGroup(replica, queue)}`,
     name,
   );
 }

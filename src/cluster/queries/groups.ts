@@ -1,0 +1,59 @@
+import type { Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { GroupEntry, QueueEntry } from '../state/entries.js';
+import { dueSinceMs } from '../state/queue.js';
+import type { ClusterState } from '../state/state.js';
+
+/** The most due tasks of one group that are searched for its longest wait. */
+export const MAX_SEARCHED_TASKS = 1000;
+
+/**
+ * The longest wait among the group's due tasks, or 0. PERF: no index has that for each group, so this
+ * looks at `maxTasks` tasks from the tops of its heaps, where those with the earliest places are.
+ */
+export function findLongestWait(
+  { queues }: ClusterState,
+  { lanes }: GroupEntry,
+  nowMs: ClusterTime,
+  maxTasks = MAX_SEARCHED_TASKS,
+): number {
+  let oldestAt = nowMs;
+  const perLane = Math.ceil(maxTasks / lanes.size);
+  for (const { due } of lanes.values()) {
+    const { items } = due;
+    for (let index = Math.min(items.length, perLane) - 1; index >= 0; index--)
+      oldestAt = Math.min(oldestAt, dueSinceMs(queues, items[index] as Task));
+  }
+  return Math.round(nowMs - oldestAt);
+}
+
+/** `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
+const SAMPLE = { groups: 200, tasks: 16 };
+
+/** The named group with the longest wait, of those that their own limits or order hold back. */
+export function findMostHeldGroup(
+  state: ClusterState,
+  { heldGroups }: QueueEntry,
+  nowMs: ClusterTime,
+): GroupEntry | null {
+  let [found, longestMs, left] = [null as GroupEntry | null, -1, SAMPLE.groups];
+  for (const group of heldGroups) {
+    const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
+    if (waitMs > longestMs && group.name !== '') [found, longestMs] = [group, waitMs];
+    if (--left === 0) break;
+  }
+  return found;
+}
+
+/** The tasks that count towards the concurrency of each of these groups. PERF: visits all running tasks. */
+export function collectActiveTasks(
+  { nodes, revoked }: ClusterState,
+  groups: readonly GroupEntry[],
+): Map<GroupEntry | undefined, Task[]> {
+  const found = new Map<GroupEntry | undefined, Task[]>();
+  for (const group of groups) if (group.active > 0) found.set(group, []);
+  if (found.size === 0) return found;
+  for (const tasks of [revoked, ...Array.from(nodes.values(), ({ assigned }) => assigned)])
+    for (const task of tasks.values()) found.get(task.lane?.group)?.push(task);
+  return found;
+}

@@ -1,0 +1,122 @@
+import type { GroupOrder, GroupView, QueueView } from '../../../protocol/schemas/queues.js';
+import { useQuery } from '../../hooks.js';
+import { linkTo, navigate, type Query } from '../../router.js';
+import { clusterNow, count, duration } from '../../text.js';
+import { ErrorMessage, Section, Tabs, TaskLink } from '../common.js';
+import { Form } from '../form.js';
+import { type Column, Table } from '../table.js';
+import { NONE } from './status.js';
+
+const POLL_MS = 5000;
+const LIMIT = 10;
+const MAX_LINKED_TASKS = 2;
+const ORDERS: { readonly [Order in GroupOrder]: string } = {
+  wait: 'Longest wait',
+  backlog: 'Largest backlog',
+};
+
+/** The groups of a queue that wait most, or the one that the address names. */
+export function Groups({ queue, query }: { readonly queue: QueueView; readonly query: Query }) {
+  const { name: id } = queue;
+  const { group, order: wanted } = query;
+  const order: GroupOrder = wanted === 'backlog' ? wanted : 'wait';
+  const input = { params: { id }, query: { order, limit: LIMIT, ...(group && { group }) } };
+  const { response, error } = useQuery('listGroups', input, POLL_MS);
+  const { groups = [], total = 0 } = response ?? {};
+  const linkWith = (changes: Query): string => linkTo(['queues', id], { ...query, ...changes });
+  return (
+    <Section title="Groups" aside={total > groups.length && `${groups.length} of ${count(total)}`}>
+      <Tabs
+        class="choices"
+        aria-label="Order of the groups"
+        tabs={Object.entries(ORDERS).map(([each, text]) => [
+          text,
+          linkWith({ order: each, group: '' }),
+          each === order && !group,
+        ])}
+      />
+      <Form
+        class="group-search"
+        aria-label="Find a group"
+        act={(form) => navigate(linkWith({ group: String(new FormData(form).get('group')) }))}
+      >
+        <input
+          key={group}
+          name="group"
+          aria-label="Name of a group"
+          placeholder="name of a group"
+          defaultValue={group ?? ''}
+          maxLength={128}
+          autocapitalize="off"
+          spellcheck={false}
+        />
+        <button type="submit">Show</button>
+      </Form>
+      <ErrorMessage error={error} />
+      <Table
+        class="groups stacked"
+        columns={listColumns(id)}
+        rows={groups}
+        keyOf={({ name }) => name}
+      />
+    </Section>
+  );
+}
+
+function listColumns(queue: string): Column<GroupView>[] {
+  const linkToTasks = ({ name }: GroupView, filter: Query): string =>
+    linkTo(['tasks'], { queue, group: name, ...filter });
+  const counted = (
+    title: string,
+    field: 'running' | 'backlog' | 'retrying',
+    filter: Query,
+  ): Column<GroupView> => ({
+    title,
+    class: 'number',
+    isLabelled: true,
+    cell: (group) =>
+      group[field] === 0 ? (
+        <span class="quiet">0</span>
+      ) : (
+        <a href={linkToTasks(group, filter)}>{count(group[field])}</a>
+      ),
+  });
+  return [
+    {
+      title: 'Group',
+      cell: (group) => <a href={linkToTasks(group, {})}>{group.name || '(no group)'}</a>,
+    },
+    counted('Running', 'running', { state: 'running' }),
+    counted('Backlog', 'backlog', { state: 'pending', pendingReason: 'backlog' }),
+    counted('Retrying', 'retrying', { state: 'retrying' }),
+    {
+      title: 'Longest wait',
+      class: 'number',
+      isLabelled: true,
+      cell: ({ backlog, oldestDueAgeMs }) => (backlog === 0 ? NONE : duration(oldestDueAgeMs)),
+    },
+    { title: 'Held back by', cellClass: 'full', cell: (group) => <Blockers group={group} /> },
+  ];
+}
+
+/** What holds the group back, with the tasks that it waits for. */
+function Blockers({ group: { bottleneck, runningTasks } }: { readonly group: GroupView }) {
+  if (bottleneck === null) return <span class="quiet">{NONE}</span>;
+  const { code, detail, taskId } = bottleneck;
+  return (
+    <>
+      <span class="sentence">{detail}</span>
+      {taskId !== undefined && (
+        <p>
+          <TaskLink id={taskId} />
+        </p>
+      )}
+      {code === 'concurrency' &&
+        runningTasks.slice(0, MAX_LINKED_TASKS).map(({ id, since }) => (
+          <p key={id}>
+            <TaskLink id={id} /> <small>running for {duration(clusterNow() - since)}</small>
+          </p>
+        ))}
+    </>
+  );
+}

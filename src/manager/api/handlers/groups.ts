@@ -1,0 +1,166 @@
+import {
+  collectActiveTasks,
+  findLongestWait,
+  MAX_SEARCHED_TASKS,
+} from '../../../cluster/queries/groups.js';
+import type { GroupEntry, QueueEntry } from '../../../cluster/state/entries.js';
+import { Heap } from '../../../cluster/state/heap.js';
+import { findGroupLimit } from '../../../cluster/state/queues/groups.js';
+import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { toWallTime } from '../../../model/dates.js';
+import { formatDuration } from '../../../model/durations.js';
+import type { Task } from '../../../model/model.js';
+import { getGroupLimits } from '../../../model/queue.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { GroupOrder, GroupView } from '../../../protocol/schemas/queues.js';
+import { formatConcurrency, formatRate } from '../../leadership/queues/bottleneck.js';
+import { requireQueueInScope } from '../access/roles.js';
+import { implement } from '../api.js';
+import { createListSource } from './list-tasks.js';
+import type { HandlersOptions } from './options.js';
+
+const DEFAULT_LIMIT = 20;
+const MAX_LISTED_TASKS = 5;
+/** A ranking looks at about this many due tasks in all, and at two or more of each group. */
+const RANKED_TASKS = 200_000;
+/** After this many groups and tasks, which take about a millisecond, other work runs. */
+const SLICE = 5000;
+
+/** A figure by which groups are ranked, and two that break its ties. */
+type Rank = readonly [number, number, number];
+const compareRanks = (a: Rank, b: Rank): number => a[0] - b[0] || a[1] - b[1] || a[2] - b[2];
+
+const toRank = (order: GroupOrder, waitMs: number, backlog: number, others: number): Rank =>
+  order === 'wait' ? [waitMs, backlog, others] : [backlog, waitMs, others];
+
+export function groupHandlers({ replica, clock }: HandlersOptions) {
+  const { yieldLoop } = createListSource(replica, clock);
+
+  /** The names of the first `limit` groups. PERF: O(groups) in slices, and O(limit) in memory. */
+  async function rankGroups(
+    queue: QueueEntry,
+    order: GroupOrder,
+    limit: number,
+  ): Promise<string[]> {
+    const { state } = replica;
+    const nowMs = replica.clusterMs();
+    const best = new Heap<{ name: string; rank: Rank }>((a, b) => compareRanks(a.rank, b.rank) < 0);
+    // The groups change between slices. New ones come last, and must not prolong the search.
+    let left = queue.groups.size;
+    const maxTasks = Math.min(MAX_SEARCHED_TASKS, Math.max(2, Math.floor(RANKED_TASKS / left)));
+    let work = 0;
+    for (const group of queue.groups.values()) {
+      const { name, due, active } = group;
+      const others = active + (queue.retryingByGroup.get(name) ?? 0);
+      const rank = toRank(order, findLongestWait(state, group, nowMs, maxTasks), due, others);
+      if (best.items.length < limit || compareRanks(rank, best.first?.rank as Rank) > 0)
+        best.push({ name, rank });
+      if (best.items.length > limit) best.remove();
+      if (--left === 0) break;
+      work += 1 + Math.min(due, maxTasks);
+      if (work < SLICE) continue;
+      work = 0;
+      await yieldLoop();
+    }
+    return [...new Set(best.items.map(({ name }) => name))];
+  }
+
+  return implement({
+    listGroups: async ({ params: { id }, query }, { caller }) => {
+      requireQueueInScope(caller, id);
+      await replica.read();
+      const { group, order = 'wait', limit = DEFAULT_LIMIT } = query;
+      const ranked = replica.state.queues.byName.get(id);
+      const names =
+        group !== undefined ? [group] : ranked ? await rankGroups(ranked, order, limit) : [];
+      const { state } = replica;
+      const queue = state.queues.byName.get(id);
+      const rankOf = ({ oldestDueAgeMs, backlog, running, retrying }: GroupView): Rank =>
+        toRank(order, oldestDueAgeMs, backlog, running + retrying);
+      const groups = describeGroups(state, queue, names, replica.clusterMs()).sort(
+        (a, b) => compareRanks(rankOf(b), rankOf(a)) || (a.name < b.name ? -1 : 1),
+      );
+      return { groups, total: queue?.groups.size ?? 0 };
+    },
+  });
+}
+
+function describeGroups(
+  state: ClusterState,
+  queue: QueueEntry | undefined,
+  names: readonly string[],
+  nowMs: ClusterTime,
+): GroupView[] {
+  const active = collectActiveTasks(
+    state,
+    names.flatMap((name) => queue?.groups.get(name) ?? []),
+  );
+  return names.map((name) => {
+    const group = queue?.groups.get(name);
+    let unfinished = 0;
+    for (const { tasks } of group?.lanes.values() ?? []) unfinished += tasks;
+    const running = group?.active ?? 0;
+    return {
+      name,
+      running,
+      pending: unfinished - running,
+      backlog: group?.due ?? 0,
+      retrying: queue?.retryingByGroup.get(name) ?? 0,
+      oldestDueAgeMs: group === undefined ? 0 : findLongestWait(state, group, nowMs),
+      bottleneck: queue === undefined ? null : findGroupBottleneck(state, queue, name, nowMs),
+      runningTasks: (active.get(group) ?? [])
+        .map((task) => ({
+          id: task.id,
+          since: toWallTime(state.clockSegments, getAssignedAt(task)),
+        }))
+        .sort((a, b) => a.since - b.since)
+        .slice(0, MAX_LISTED_TASKS),
+    };
+  });
+}
+
+const getAssignedAt = ({ status }: Task): ClusterTime => status.attempts.at(-1)?.assignedAt ?? 0;
+
+/** What concerns the group itself comes first, because the queue's own view shows the rest. */
+function findGroupBottleneck(
+  state: ClusterState,
+  queue: QueueEntry,
+  name: string,
+  nowMs: ClusterTime,
+): GroupView['bottleneck'] {
+  const halt = queue.halts.get(name)?.first?.halt;
+  if (halt !== undefined)
+    return { code: 'halted', detail: 'halted at a failed task', taskId: halt.taskId };
+  const group = queue.groups.get(name);
+  if (group === undefined || group.due === 0) return null;
+  const own = describeOwnLimit(group, nowMs);
+  if (own !== null) return own;
+  const blocker = findQueueBlocker(state, queue, nowMs);
+  if (blocker === null) return { code: 'turn', detail: 'waiting for its turn on a node' };
+  if (blocker.reason === 'paused') return { code: 'queue', detail: 'the queue is paused' };
+  if (blocker.limit === 'postponed') return { code: 'queue', detail: 'the queue is postponed' };
+  const limit = blocker.limit === 'concurrency' ? 'concurrency' : 'rate';
+  return { code: 'queue', detail: `the ${limit} limit of the queue` };
+}
+
+function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
+  const { queue, name, first, active, heldUntil } = group;
+  const limit = findGroupLimit(group, nowMs);
+  if (limit === 'groupPostponed')
+    return {
+      code: 'postponed',
+      detail: `postponed by a handler for another ${formatDuration(heldUntil - nowMs)}`,
+    };
+  if (queue.settings.ordered && first !== null && (active > 0 || first.queued !== 'grouped'))
+    return {
+      code: 'ordered',
+      detail: 'order: an earlier task must finish first',
+      taskId: first.id,
+    };
+  if (limit === null) return null;
+  const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
+  return concurrency !== null && active >= concurrency
+    ? { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` }
+    : { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+}

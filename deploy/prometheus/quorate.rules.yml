@@ -242,6 +242,13 @@ groups:
         annotations:
           summary: 'Instances of service {{ $labels.service }} of cluster {{ $labels.cluster }} keep failing'
           runbook_url: docs/operations/runbook.md#quorateservicecrashlooping
+      - alert: QuorateProxySilent
+        expr: max by (cluster) (quorate_proxy_silent_seconds) > 60
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The proxy of cluster {{ $labels.cluster }} has stopped fetching its routes'
+          runbook_url: docs/operations/runbook.md#quorateproxysilent
 
   - name: quorate-workers
     rules:

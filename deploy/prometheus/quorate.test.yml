@@ -529,6 +529,18 @@ tests:
           - { labels: 'ALERTS{alertname="QuorateServiceDegraded", alertstate="firing", cluster="c", service="short", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="QuorateServiceBlocked", alertstate="firing", cluster="c", service="short", severity="warning"}', value: 1 }
 
+  - name: the proxy stops fetching its routes
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_proxy_silent_seconds{cluster="c", name="m1"}', values: '1 30 1 1+30x20' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 2m, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateProxySilent", alertstate="firing", cluster="c", severity="critical"}', value: 1 }
+
   - name: a rollout fails, another is rolled back, and a third completes
     interval: 30s
     input_series:

@@ -127,8 +127,7 @@ export class Caller {
       | 'removeSchedule'
       | 'removeManager'
       | 'removeService'
-      | 'removeSecret'
-      | 'deleteVolume',
+      | 'removeSecret',
     id: string,
     notFoundCode: ErrorCode,
   ): Promise<void> {

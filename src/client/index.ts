@@ -86,6 +86,6 @@ export type {
   ServiceView,
 } from '../protocol/schemas/services.js';
 export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';
-export type { VolumeView } from '../protocol/schemas/volumes.js';
+export type { VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';

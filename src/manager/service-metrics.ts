@@ -1,5 +1,6 @@
 import type { MetricsPage, Sample } from '../metrics/page.js';
 import type { ServiceSummary } from '../protocol/schemas/services.js';
+import { getProxySilentMs, hasRoute } from './api/handlers/overview/proxy-alerts.js';
 import { toSummary } from './api/handlers/services/views.js';
 import { oncePerScrape } from './queue-metrics.js';
 import type { Replica } from './replica/replica.js';
@@ -46,6 +47,15 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     "When a service's latest rollout failed; 0 if it has not; on the leader only",
     ['service'],
     byService(({ rollout }) => (rollout.failure?.at ?? 0) / 1000),
+  );
+  gauge(
+    'proxy_silent_seconds',
+    'How long ago a proxy last fetched the routes; 0 if there never was a proxy, or no service has a route; on the leader only',
+    [],
+    (): Sample[] => {
+      if (replica.leadership === null) return [];
+      return [[{}, hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) / 1000 : 0]];
+    },
   );
   gauge(
     'volume_ready',

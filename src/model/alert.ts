@@ -23,6 +23,8 @@ export const ALERT_LEVELS = {
   nodeDegraded: 'bad',
   nodeFailing: 'warn',
   firewallMissing: 'warn',
+  memoryLimitUnenforced: 'warn',
+  volumeDataLeft: 'warn',
   nodeDiskLow: 'warn',
   noNodeReady: 'warn',
   taskUnschedulable: 'bad',

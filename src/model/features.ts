@@ -2,7 +2,7 @@
  * A worker ignores the fields of an assignment that its release does not know. So it declares its
  * *features* when it registers, and a task is placed only where all that it needs are declared.
  */
-import type { ProgramOptions, WorkflowRun } from './model.js';
+import type { ProgramOptions, ServiceRunMarks, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
 import { isSecretId } from './secret.js';
 
@@ -10,6 +10,7 @@ import { isSecretId } from './secret.js';
 export const FEATURES = {
   applicationSecrets: { release: '0.6.0', subject: 'the secrets of an application' },
   engineOptions: { release: '0.6.0', subject: 'the options of this container' },
+  filePermissions: { release: '0.7.0', subject: 'the mode and owner of a file' },
   stopScope: { release: '0.6.0', subject: 'stopScope' },
 } as const;
 export type Feature = keyof typeof FEATURES;
@@ -17,9 +18,10 @@ export type Feature = keyof typeof FEATURES;
 /** The part of a task's `run` that matters for placement. Every stored run is one. */
 export type RunKind =
   | WorkflowRun
-  | ({ readonly type: 'exec' } & Partial<Pick<ProgramOptions, 'stopScope'>>)
+  | ({ readonly type: 'exec' } & Partial<Pick<ProgramOptions, 'stopScope'>> & ServiceRunMarks)
   /** `toRunKind` replaces the options by the grants that they need. */
-  | ({ readonly type: 'container'; readonly grants?: readonly string[] } & EngineOptions)
+  | ({ readonly type: 'container'; readonly grants?: readonly string[] } & EngineOptions &
+      ServiceRunMarks)
   | { readonly type: 'handler'; readonly name: string };
 
 /** The grants that a run needs, or null if it has no option for the engine at all. */
@@ -42,12 +44,18 @@ export function listFeatures({
   let features = NO_FEATURES;
   if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
   if (findGrants(run) !== null) features = [...features, 'engineOptions'];
+  if ('hasFilePermissions' in run) features = [...features, 'filePermissions'];
   if (secrets.some(isSecretId)) features = [...features, 'applicationSecrets'];
   return features;
 }
 
 /** A copy that has only what placement reads. */
 export function toRunKind(run: RunKind): RunKind {
+  const kind = toUnmarkedKind(run);
+  return 'hasFilePermissions' in run ? ({ ...kind, hasFilePermissions: true } as RunKind) : kind;
+}
+
+function toUnmarkedKind(run: RunKind): RunKind {
   if (run.type === 'handler') return { type: run.type, name: run.name };
   if (run.type === 'exec' && run.stopScope) return { type: run.type, stopScope: run.stopScope };
   const grants = findGrants(run);

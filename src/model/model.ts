@@ -43,24 +43,32 @@ export const handlerOf = (run: { readonly type: string; readonly name?: string }
   run.name ?? null;
 
 const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
+/** What the managers add to the run of a service, so that it is placed only where it can work. */
+export interface ServiceRunMarks {
+  /** One of its files has a mode or an owner, which older workers would ignore. */
+  readonly hasFilePermissions?: true;
+}
+
 /** Defaults for programs, which stored runs omit. */
 export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);
 export type ProgramOptions = typeof PROGRAM_OPTIONS;
-export type ExecRun = Partial<ProgramOptions> & {
-  readonly type: 'exec';
-  readonly argv: readonly string[];
-  readonly env: { readonly [name: string]: string };
-  readonly cwd: string | null;
-};
+export type ExecRun = Partial<ProgramOptions> &
+  ServiceRunMarks & {
+    readonly type: 'exec';
+    readonly argv: readonly string[];
+    readonly env: { readonly [name: string]: string };
+    readonly cwd: string | null;
+  };
 
 /** Defaults for containers, which stored runs omit. */
 export const CONTAINER_OPTIONS = defaultsOf(CONTAINER_ROWS);
 export type ContainerOptions = typeof CONTAINER_OPTIONS;
 export type Mount = ContainerOptions['mounts'][number];
-export type ContainerRun = Partial<ContainerOptions> & {
-  readonly type: 'container';
-  readonly image: string;
-};
+export type ContainerRun = Partial<ContainerOptions> &
+  ServiceRunMarks & {
+    readonly type: 'container';
+    readonly image: string;
+  };
 
 /*
  * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,

@@ -29,3 +29,7 @@ export const USAGE_INTERVAL_MS = 5000;
 /** Whether less than a tenth of the disk is free. */
 export const isLow = (disk: DiskUsage | undefined): boolean =>
   disk !== undefined && disk.freeMiB < disk.totalMiB / 10;
+
+/** What to do about a container engine that cannot enforce memory limits. */
+export const MEMORY_LIMIT_ADVICE =
+  'run the engine as root, or use cgroups v2 with the memory controller enabled and delegated to the user of the engine';

@@ -50,11 +50,23 @@ export const parsePortKind = (kind: string): number | null =>
 export const listPortKinds = ({ ports }: InstanceTemplate): string[] =>
   ports.flatMap((port) => (port.static ? toPortKind(port.static, port.protocol) : []));
 
+/** Who may use a file. Both fields need cluster version 4. */
+export interface FilePermissions {
+  /** Four octal digits, such as `0600`. */
+  readonly mode?: string;
+  /** `USER` or `USER:GROUP`, each as a number or as a name in the image. */
+  readonly owner?: string;
+}
+
+export const hasPermissions = ({ mode, owner }: FilePermissions): boolean =>
+  mode !== undefined || owner !== undefined;
+
 /** A file that an instance finds at `target`: a text, or a secret. */
-export type InstanceFile = { readonly target: string } & (
-  | { readonly content: string; readonly secret?: never }
-  | { readonly secret: string; readonly content?: never }
-);
+export type InstanceFile = { readonly target: string } & FilePermissions &
+  (
+    | { readonly content: string; readonly secret?: never }
+    | { readonly secret: string; readonly content?: never }
+  );
 
 /** What the worker adds to the run of a service. */
 export interface RunConfig {

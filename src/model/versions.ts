@@ -64,6 +64,8 @@ export const RULES = {
   explicitLostAttempts: { since: 2 },
   /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
   haltRetryPassesKey: { since: 4 },
+  /** The file of a service can have a `mode` and an `owner`. */
+  filePermissions: { since: 4 },
   /** A queue that fills half of the state leaves the last tenth to other queues. */
   largeQueueLeavesSpace: { since: 2 },
   /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */

@@ -74,3 +74,15 @@ export const volumesOf = (task: { readonly volumes?: readonly VolumeUse[] }) =>
 
 export const toVolumeVariable = (name: string): string =>
   `QUORATE_VOLUME_${name.toUpperCase().replace(/[.-]/g, '_')}`;
+
+/** The directory of a deleted volume, which its worker has not removed yet. */
+export interface VolumeLeftover {
+  /** Its absolute path on the node. It ends with `toLeftoverName` of the volume. */
+  readonly path: string;
+  /** Why it could not be removed, or null while the worker is still removing it. */
+  readonly error: string | null;
+}
+export const MAX_LEFTOVERS = 100;
+export const MAX_LEFTOVER_ERROR_CHARS = 512;
+
+export const toLeftoverName = ({ name, id }: VolumeRef): string => `.tmp-${name}-${id}`;

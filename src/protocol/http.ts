@@ -330,7 +330,7 @@ const ROWS = {
   getVolume: { query: read, response: volumes.VolumeViewSchema },
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },
   moveVolume: { body: volumes.MoveVolumeBodySchema, response: volumes.VolumeViewSchema },
-  deleteVolume: { response: RevisionSchema },
+  deleteVolume: { response: volumes.DeleteVolumeResponseSchema },
   listEndpoints: { response: services.EndpointsResponseSchema },
   listServiceTargets: {
     query: services.ServiceTargetsQuerySchema,

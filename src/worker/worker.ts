@@ -247,6 +247,7 @@ export class Worker {
     this.#volumes = new Volumes({
       isShared: options.embedded?.sharesVolumes !== undefined,
       execUser,
+      removeAsEngine: (path) => this.#containers?.removeVolumeData(path),
       clock: this.#clock,
       logger: this.#logger,
       onChange: () => this.#session.reregister(),
@@ -323,7 +324,11 @@ export class Worker {
         capacity: this.#capacity,
         devices: this.#devices.allocatable,
         secrets: this.#secrets?.names ?? [],
-        ...(this.#volumes.declared && { volumes: this.#volumes.declared }),
+        ...(this.#volumes.declared && {
+          volumes: this.#volumes.declared,
+          volumeLeftovers: this.#volumes.removals.list(),
+        }),
+        ...(this.#containers?.limitsMemory === false && { limitsContainerMemory: false }),
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.

@@ -83,6 +83,24 @@ t.test('no request can name the secret of an application', async (t) => {
   t.equal(readFileSync(at('forged'), 'utf8'), 'of-the-worker\n');
 });
 
+t.test('an env file warns of a value that it has expanded or emptied', async (t) => {
+  const listWarnings = async (text: string) => {
+    writeFileSync(at('warned.env'), text);
+    const { stderr } = await quorate(`secrets set warned --from ${at('warned.env')}`);
+    t.notMatch(stderr, /314159|PART/);
+    return [...stderr.matchAll(/\[secret(Expanded|Emptied)\].*? of (\w+)/g)].map(
+      ([, kind, name]) => `${name} ${kind}`,
+    );
+  };
+  const kept = `PART=314159\nEMPTY=\nSINGLE='a$PART'\nESCAPED="a\\$PART"\nDIGIT=a$1\n`;
+  t.same(await listWarnings(`${kept}BARE=a$PART\nDOUBLED="a$$b"`), [
+    'BARE Expanded',
+    'DOUBLED Expanded',
+  ]);
+  t.same(await listWarnings('PART=\nEMPTY='), ['PART Emptied']);
+  await quorate('secrets remove warned PART EMPTY SINGLE ESCAPED DIGIT BARE DOUBLED');
+});
+
 t.test('the error of a mistake does not repeat the value', async (t) => {
   writeFileSync(at('latin1'), 'TOKEN=314159\xe9', 'latin1');
   for (const line of [

@@ -1,11 +1,13 @@
 /** The files, owner and mode of a volume, beside those that plain Docker gives it. */
 import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ENGINE, IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../package-root.js';
 import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
+import { writeApiCertificate } from './https.js';
 
 t.setTimeout(0);
 
@@ -85,6 +87,99 @@ function startWorker(t: Test, uid: number, args: string[]): string {
   return join(home, 'volumes');
 }
 
+const POSTGRES = '/usr/lib/postgresql/15/bin';
+const NO_POSTGRES =
+  !existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed";
+const DATABASE = `[ -d /data/pg ] || initdb -N -A trust -U shop -D /data/pg
+exec postgres -D /data/pg -h 127.0.0.1 -k /data -F -c ssl=on -c ssl_cert_file=/cert -c ssl_key_file=$KEY`;
+
+/** A real PostgreSQL refuses a key that others can read, and accepts one that has a mode and an owner. */
+function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: number) {
+  return t.test('the mode and owner of files', { skip: NO_POSTGRES, timeout: 0 }, async (t) => {
+    const folder = temporary(t);
+    writeApiCertificate(folder);
+    const id = `db${uid}`;
+    const mounts = ['/usr', '/lib', '/lib64']
+      .filter((path) => existsSync(path))
+      .map((path) => ({ source: path, target: path, readOnly: true }));
+    const apply = (target: string, permissions: string) => {
+      const file = `services:
+  ${id}:
+    image: ${IMAGE}
+    user: worker
+    network: none
+    mounts: ${JSON.stringify(mounts)}
+    volumes: [{ name: ${id}, target: /data }]
+    command: ${JSON.stringify(['sh', '-ec', DATABASE])}
+    env: { PATH: '${POSTGRES}:/usr/bin:/bin', KEY: ${target} }
+    healthCheck: { command: [psql, 'postgres://shop@127.0.0.1/postgres?sslmode=require', -c, ''], timeout: 1m }
+    update: { minHealthyTime: 0s, maxFailures: 0, healthyDeadline: 3m }
+    stopSignal: SIGINT
+    files:
+      - { target: /cert, source: api.pem }
+      - { target: /data/script, content: '', mode: 755, owner: '7:8' }
+      - { target: ${target}, source: api.key, ${permissions} }`;
+      writeFileSync(join(folder, 'file.yaml'), file);
+      return cluster.cli('apply', join(folder, 'file.yaml'));
+    };
+    const findContainer = () => engine.docker('ps', '--quiet', '--filter', 'label=quorate.task');
+    const stat = (...paths: string[]) =>
+      engine.docker('exec', findContainer(), 'stat', '-c', '%a %u:%g', ...paths).split('\n');
+
+    if (uid === 0)
+      t.match(await apply('/run/secrets/tls.key', ''), {
+        code: 1,
+        stderr: /group or world access/,
+      });
+    for (const target of ['/run/secrets/tls.key', '/data/keys/tls.key']) {
+      const { code, stderr } = await apply(target, 'mode: 0600, owner: worker');
+      t.equal(code, 0, stderr);
+      t.same(stat(target, '/data/script'), ['600 1000:1000', '755 7:8']);
+    }
+    const crashed = findContainer();
+    engine.docker('kill', crashed);
+    await waitFor('a restart', () => ![crashed, ''].includes(findContainer()));
+    t.same(stat('/data/keys/tls.key'), ['600 1000:1000']);
+    const serving = findContainer();
+    t.match(await apply('/key', 'owner: wroker'), { code: 1, stderr: /has no user wroker/ });
+    t.equal(findContainer(), serving, 'a misspelt owner does not stop the old instance');
+    await cluster.client.services.delete(id);
+    await waitFor('its end', async () => (await cluster.client.services.list()).length === 0);
+  });
+}
+
+/** The volume `newUID` has a file that the user of a container has created. */
+async function checkDeletion(
+  t: Test,
+  cluster: TestCluster,
+  engine: PrivateEngine,
+  folder: string,
+  uid: number,
+): Promise<void> {
+  const listLeft = (name: string) => readdirSync(folder).filter((each) => each.includes(name));
+  const listAlerts = async () =>
+    (await cluster.client.cluster.getAlerts()).filter(({ code }) => code === 'volumeDataLeft');
+  const name = `new${uid}`;
+  shell(join(folder, name, 'data'), 'mkdir -m 700 own; touch own/rows; chown -R 1000 own');
+  const { code, stdout } = await cluster.cli('volumes', 'delete', name);
+  t.equal(code, 0, stdout);
+  // On a slow machine, the command says that the worker has not finished.
+  if (stdout.includes('is being deleted')) await waitFor(name, () => listLeft(name).length === 0);
+  t.same(listLeft(name), []);
+  t.notMatch(engine.docker('images') + engine.docker('ps', '--all'), /remover/);
+  if (uid === 0) return;
+
+  // The engine is asked only about `data`, so nobody can remove this.
+  const stuck = `v${uid}-0`;
+  shell(join(folder, stuck), 'mkdir -m 700 other; touch other/file');
+  const failed = await cluster.cli('volumes', 'delete', stuck);
+  const where = new RegExp(`remain in \\S+/volumes/\\.tmp-${stuck}-\\S+ on node w${uid}`);
+  if (!failed.stdout.includes('is being deleted')) t.match(failed, { code: 1, stdout: where });
+  t.match(await waitFor('the alert', async () => (await listAlerts())[0]), { text: where });
+  shell(folder, `rm -r .tmp-${stuck}-*`);
+  await waitFor('the alert to end', async () => (await listAlerts()).length === 0);
+}
+
 t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start();
   t.teardown(() => engine.close());
@@ -95,7 +190,8 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
   );
   engine.addImage();
   const plainText = "a worker without root cannot read the cluster's tokens";
-  const { client, local } = await TestCluster.start(t, { managers: 1, workers: [], plainText });
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
+  const { client, local } = cluster;
 
   for (const [name, steps, expected] of ENGINE === 'docker' ? LIKE_DOCKER : []) {
     const volume = engine.docker('volume', 'create');
@@ -149,6 +245,8 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
         t.equal(describe(path), isUnreadable ? '. 70:71 750' : expected, name);
       }
       await run(`new${uid}`, { ...NONE, user: '1000' }, ['touch', '/none/file']);
+      await checkFiles(t, cluster, engine, uid);
+      await checkDeletion(t, cluster, engine, folder, uid);
       if (uid === 0) return;
       await run('open', NONE, ['touch', '/none/first']);
       await run('open', { ...NONE, user: '1000' }, ['touch', '/none/second']);

@@ -418,6 +418,15 @@ situation('a bad release is rolled back', {}, async (cluster, seen) => {
   seen.fires();
 });
 
+situation('the proxy stops fetching its routes', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  await cluster.deploy('web', { ports: ['http'], route: { host: 'shop.example' } });
+  await cluster.run(1, () => cluster.call('getTraefikConfig'));
+  seen.fires();
+  await cluster.run(4);
+  seen.fires('ProxySilent');
+});
+
 // The remaining situations need sockets or files. One scrape stands for several minutes of them.
 
 function hold(seen: Recording, minutes: number, ...targets: Target[]): void {

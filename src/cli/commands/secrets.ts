@@ -81,24 +81,37 @@ async function set(
     throw new UsageError(
       'a name has up to 90 letters, digits, _ . and -, and does not end in .url',
     );
-  const values = name ? { [name]: await readSecret(name) } : readEnvFile(flags.from as string);
+  const expanded = new Set<string>();
+  const values = name
+    ? { [name]: await readSecret(name) }
+    : readEnvFile(flags.from as string, expanded);
   await withClient(flags, async (client) => {
     const { secrets, changed, warnings } = await client.secrets.set(application, values);
     for (const secret of secrets) {
       const isChanged = changed.includes(secret.name);
       const text = formatChange(secret, isChanged ? 'is set' : 'is unchanged');
       printResult(flags, { ...secret, changed: isChanged }, text);
+      // The name of the variable is left out, because it may be a part of the password.
+      if (expanded.has(secret.name))
+        printStderr(
+          `warning [secretExpanded]: a $ in the value of ${secret.name} was expanded, so the stored value differs from the text in the file. If the $ is part of the value, put the value in single quotes, and set it again`,
+        );
+      if (isChanged && values[secret.name] === '' && secret.previousVersion !== null)
+        printStderr(
+          `warning [secretEmptied]: the value of ${secret.name} was replaced with an empty one. If that was a mistake, run: quorate secrets revert ${application} ${secret.name} --to ${secret.previousVersion}`,
+        );
     }
     for (const { code, text } of warnings) printStderr(`warning [${code}]: ${text}`);
   });
 }
 
-function readEnvFile(path: string): Record<string, string> {
+/** Adds the names of the values in which a `$` was replaced to `expanded`. */
+function readEnvFile(path: string, expanded: Set<string>): Record<string, string> {
   try {
     const bytes = readFileSync(path === '-' ? 0 : path);
     // Nobody could see later that a character was replaced.
     if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
-    const values = parseEnvFile(bytes.toString(), process.env);
+    const values = parseEnvFile(bytes.toString(), process.env, (name) => expanded.add(name));
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
     return values;
   } catch (error) {

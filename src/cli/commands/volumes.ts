@@ -7,6 +7,8 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
+import { EXIT, ExitError } from '../lib/exit.js';
+import { sanitize } from '../lib/text.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { formatTime, printList, printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
@@ -44,8 +46,15 @@ export const command = (): Command =>
           const requested = names.map((each) => parseId(each, 'volume'));
           return withClient(flags, (client) =>
             forEachId(requested, async (name) => {
-              await client.volumes.delete(await resolveId(client, 'volume', name, true));
-              printResult(flags, { name }, `${name} is deleted`);
+              const id = await resolveId(client, 'volume', name, true);
+              const { data, detail } = await client.volumes.delete(id);
+              const text = {
+                removed: `${name} is deleted`,
+                pending: `${name} is being deleted: ${detail}`,
+                left: `${name} is no longer a volume, but ${detail}`,
+              }[data];
+              printResult(flags, { name, data, detail }, sanitize(text));
+              if (data === 'left') throw new ExitError(EXIT.failed);
             }),
           );
         }),

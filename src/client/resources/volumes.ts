@@ -1,5 +1,6 @@
 import { checkOptions } from '../check-options.js';
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import { fromProblem } from '../../protocol/errors.js';
+import type { VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 
@@ -50,11 +51,21 @@ export class VolumesApi {
   }
 
   /**
-   * Deletes a volume. Its worker removes the data once it is connected. Needs the role execute.
+   * Deletes a volume, and waits up to 3 s for its worker to remove the files. In the result, `data`
+   * is `removed`, `pending` (for example, because the node is down) or `left` (the worker could not
+   * remove the files). In the last two cases, `detail` says where the files are. Needs the role
+   * execute.
    *
    * @throws QuorateError volumeNotFound; volumeConflict if a service, schedule or task names it.
    */
-  delete(name: string): Promise<void> {
-    return this.#caller.remove('deleteVolume', name, 'volumeNotFound');
+  async delete(name: string): Promise<VolumeDeletion> {
+    const result = await this.#caller.execute('deleteVolume', { params: { id: name } });
+    // If an earlier attempt had no response, "not found" means that it has deleted the volume.
+    if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'volumeNotFound'))
+      throw fromProblem(result.problem);
+    // A manager of 0.6.0 says nothing about the files.
+    if (result.kind === 'ok' && result.response.data !== undefined)
+      return { data: result.response.data, detail: result.response.detail };
+    return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
   }
 }

@@ -103,9 +103,10 @@ export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
 
 function formatKind(run: RunKind): string {
   if (run.type === 'handler') return `@${run.name}`;
-  if (run.type === 'exec') return run.stopScope ?? '';
+  const mark = 'hasFilePermissions' in run ? '+' : '';
+  if (run.type === 'exec') return mark + (run.stopScope ?? '');
   const grants = findGrants(run);
-  return run.type === 'workflow' ? '' : `#${grants === null ? '' : JSON.stringify(grants)}`;
+  return run.type === 'workflow' ? '' : `#${mark}${grants === null ? '' : JSON.stringify(grants)}`;
 }
 
 const sameKind = (a: RunKind, b: RunKind): boolean =>

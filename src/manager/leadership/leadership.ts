@@ -8,7 +8,7 @@ import { leaseWaitMs } from '../../model/lease.js';
 import { NO_RESULT, type Task } from '../../model/model.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/workers.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { BulkChanges } from './bulk-changes.js';
 import { WaitSets } from './wait-sets.js';
@@ -105,6 +105,11 @@ export class Leadership implements ControllerContext {
   readonly usage = new Map<NodeId, NodeUsage>();
   /** The `bindAddress` in the last registration of each node with this leader. */
   readonly bindAddresses = new Map<NodeId, string | null | undefined>();
+  /** The problems that each node has declared in its last registration with this leader. */
+  readonly nodeProblems = new Map<
+    NodeId,
+    Pick<RegisterBody, 'volumeLeftovers' | 'limitsContainerMemory'>
+  >();
   readonly images: NeededImages;
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
@@ -225,6 +230,7 @@ export class Leadership implements ControllerContext {
         this.busy.remove(event.nodeId);
         this.usage.delete(event.nodeId);
         this.bindAddresses.delete(event.nodeId);
+        this.nodeProblems.delete(event.nodeId);
         this.handlerHistory.update(event.nodeId, undefined, this.host.state.nowMs);
         this.watches.endNode(event.nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
         return;
@@ -242,6 +248,7 @@ export class Leadership implements ControllerContext {
       this.busy.remove(nodeId);
       this.usage.delete(nodeId);
       this.bindAddresses.delete(nodeId);
+      this.nodeProblems.delete(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);
     const watch = this.watches.get(nodeId);
     if (

@@ -19,6 +19,7 @@ export const volumeRoutes = {
     ...EXECUTE,
     method: 'DELETE',
     path: '/v1/volumes/:id',
-    summary: 'Delete a volume with its data, unless it is in use',
+    summary:
+      'Delete a volume with its data, unless it is in use. Waits up to 3 s for its worker to remove the files',
   },
 } as const satisfies Record<string, Route>;

@@ -86,6 +86,20 @@ export const ServiceDefinitionSchema = Optional(
         }),
         content: Type.Optional(Type.String({ description: 'Its text, which may have references' })),
         secret: Type.Optional(SecretName),
+        mode: Type.Optional(
+          Type.String({
+            maxLength: 16,
+            description:
+              "Its permissions in octal digits, such as '0600'. Default: 0444, or 0400 for a program",
+          }),
+        ),
+        owner: Type.Optional(
+          Type.String({
+            maxLength: 129,
+            description:
+              'USER or USER:GROUP, as numbers or as names in the image. Only for containers. Default: root',
+          }),
+        ),
       }),
       { maxItems: MAX_FILES, description: 'Read-only files, each with a content or a secret' },
     ),
@@ -274,6 +288,7 @@ const Warnings = Type.Optional(
         'routeConflict',
         'routeInvalid',
         'proxySilent',
+        'memoryLimitUnenforced',
       ]),
       text: Type.String(),
     }),

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { Application, Id, Nullable, Closed } from './common.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import { VOLUME_ID_PATTERN } from '../../model/volume.js';
+import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.js';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),
@@ -17,6 +17,32 @@ export const VolumeRefSchema = Type.Object({
   cluster: Type.Optional(
     Type.String({ maxLength: 256, description: 'The `originId` with which it is marked' }),
   ),
+});
+
+export const VolumeLeftoverSchema = Type.Object({
+  path: Type.String({ maxLength: 4096 }),
+  error: Nullable(
+    Type.String({
+      maxLength: MAX_LEFTOVER_ERROR_CHARS,
+      description: 'Why it could not be removed; null while it is being removed',
+    }),
+  ),
+});
+
+export const VolumeDeletionSchema = Type.Object({
+  data: Type.Enum(['removed', 'pending', 'left'], {
+    description:
+      'removed: the worker has removed the files. pending: it has not confirmed that yet. left: it could not remove them',
+  }),
+  detail: Nullable(
+    Type.String({ description: 'Where the files are and what to do, unless they are removed' }),
+  ),
+});
+/** What has become of the files of a deleted volume. */
+export type VolumeDeletion = Static<typeof VolumeDeletionSchema>;
+export const DeleteVolumeResponseSchema = Type.Object({
+  ...VolumeDeletionSchema.properties,
+  revision: Type.Integer(),
 });
 
 export const VolumeViewSchema = Type.Object({

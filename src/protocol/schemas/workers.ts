@@ -25,8 +25,14 @@ import type { ApplicationHosts } from '../../model/addresses.js';
 import { ClusterRefSchema } from './cluster.js';
 import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
-import type { DeclaredVolume, VolumeChanges, VolumeRef, VolumeUse } from '../../model/volume.js';
-import { VolumeRefSchema } from './volumes.js';
+import {
+  type DeclaredVolume,
+  MAX_LEFTOVERS,
+  type VolumeChanges,
+  type VolumeRef,
+  type VolumeUse,
+} from '../../model/volume.js';
+import { VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
 import { PayloadSchema } from './run.js';
 import {
   APPENDED_KINDS,
@@ -71,6 +77,10 @@ export const RegisterBodySchema = Type.Object({
   ),
   /** The volumes on its disk. Missing if it cannot keep any. */
   volumes: Type.Optional(DeclaredVolumes),
+  /** The directories of deleted volumes that are still on its disk. Missing before 0.7.0. */
+  volumeLeftovers: Type.Optional(Type.Array(VolumeLeftoverSchema, { maxItems: MAX_LEFTOVERS })),
+  /** Whether its container engine enforces memory limits. Default: true. */
+  limitsContainerMemory: Type.Optional(Type.Boolean()),
   usage: Type.Optional(NodeUsageSchema),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),

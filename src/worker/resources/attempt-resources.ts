@@ -1,4 +1,4 @@
-import type { RunConfig } from '../../model/service.js';
+import type { FilePermissions, RunConfig } from '../../model/service.js';
 import { toGpuVariables } from './gpus.js';
 import { toVolumeVariable, type VolumeUse } from '../../model/volume.js';
 import type { SharedLease } from '../shared/lease.js';
@@ -85,7 +85,7 @@ export function toEnvironment(
 /** Where an attempt finds its files. It is empty in a container, which has them at their targets. */
 export const FILES_VARIABLE = 'QUORATE_FILES_DIR';
 
-export interface ResolvedFile {
+export interface ResolvedFile extends FilePermissions {
   readonly target: string;
   readonly content: string;
 }

@@ -62,10 +62,14 @@ export function resolveRun<Run extends FillableRun>(
     variable,
     fillWithSecrets(text, { variable }),
   ]);
-  const files: ResolvedFile[] = (config?.files ?? []).map(({ target, content = '' }) => ({
-    target,
-    content: resources.files?.get(target) ?? fillWithSecrets(content, { file: target }),
-  }));
+  const files: ResolvedFile[] = (config?.files ?? []).map(
+    ({ target, content = '', mode, owner }) => ({
+      target,
+      ...(mode && { mode }),
+      ...(owner && { owner }),
+      content: resources.files?.get(target) ?? fillWithSecrets(content, { file: target }),
+    }),
+  );
   return {
     run: { ...mapRunTexts(run, fill), env: Object.fromEntries(env) } as Run,
     files,

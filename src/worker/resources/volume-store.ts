@@ -1,8 +1,5 @@
-import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
-import { rm } from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { promisify } from 'node:util';
 import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -10,6 +7,7 @@ import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import {
   type DeclaredVolume,
   generationOf,
+  toLeftoverName,
   toVolumeRef,
   VOLUME_ID_PATTERN,
   type VolumeRef,
@@ -23,6 +21,7 @@ import {
   writeGeneration,
   writeMark,
 } from './volume-marks.js';
+import type { VolumeRemovals } from './volume-removals.js';
 
 /** Where a worker keeps volumes. The methods that change something throw the system's errors. */
 export interface VolumeStore {
@@ -60,11 +59,19 @@ export class VolumeDirectory implements VolumeStore {
   readonly #path: string;
   readonly #logger: Logger;
   readonly #clock: Clock;
+  readonly #removals: VolumeRemovals;
   /** The listings that are under way, by the name of the volume. */
   readonly #listings = new Map<string, { steps: Generator<void, void>; timer: Timer }>();
 
   /** Removes leftovers. Without `isShared`, the caller must hold the directory's lock. */
-  constructor(path: string, logger: Logger, clock: Clock, isShared = false) {
+  constructor(
+    path: string,
+    logger: Logger,
+    clock: Clock,
+    removals: VolumeRemovals,
+    isShared = false,
+  ) {
+    this.#removals = removals;
     this.#clock = clock;
     this.#path = resolve(path);
     this.#logger = logger;
@@ -73,7 +80,7 @@ export class VolumeDirectory implements VolumeStore {
       (fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0) >
         clock.wallMs() - IN_USE_MS;
     for (const name of fs.readdirSync(path))
-      if (name.startsWith(TEMPORARY) && !mayBeInUse(name)) this.#remove(join(path, name));
+      if (name.startsWith(TEMPORARY) && !mayBeInUse(name)) removals.begin(join(this.#path, name));
   }
 
   list(accepts = (_name: string) => true): DeclaredVolume[] {
@@ -123,16 +130,16 @@ export class VolumeDirectory implements VolumeStore {
       // This fails if a directory with content has the name.
       fs.renameSync(temporary, join(this.#path, name));
     } finally {
-      this.#remove(temporary);
+      this.#removals.begin(temporary);
     }
     syncDirectorySync(this.#path);
   }
 
-  delete({ name, id }: VolumeRef): void {
-    const temporary = join(this.#path, `${TEMPORARY}${name}-${id}`);
-    fs.renameSync(join(this.#path, name), temporary);
+  delete(volume: VolumeRef): void {
+    const temporary = join(this.#path, toLeftoverName(volume));
+    fs.renameSync(join(this.#path, volume.name), temporary);
     syncDirectorySync(this.#path);
-    this.#remove(temporary);
+    this.#removals.begin(temporary);
   }
 
   #continueListing(name: string, maxFiles = FILES_PER_SLICE): void {
@@ -165,27 +172,12 @@ export class VolumeDirectory implements VolumeStore {
       return '';
     }
   }
-
-  #remove(path: string): void {
-    removeTree(resolve(path)).catch(({ message }: Error) =>
-      this.#logger.log('warn', `${path} could not be removed: remove it by hand`, { message }),
-    );
-  }
 }
 
 function writeMarks(directory: string, volume: DeclaredVolume): void {
   writeGeneration(directory, generationOf(volume));
   if (volume.cluster && readMark(join(directory, 'cluster')) === '')
     writeMark(directory, 'cluster', volume.cluster);
-}
-
-/**
- * A program that is still inside can swap a directory for a link, and Node.js would then delete the
- * files behind it. So root uses find, which walks by descriptors, and enters no mount.
- */
-async function removeTree(path: string): Promise<void> {
-  if (process.getuid?.() !== 0) await rm(path, { recursive: true, force: true });
-  else if (fs.existsSync(path)) await promisify(execFile)('find', [path, '-xdev', '-delete']);
 }
 
 /** Throws if another user could choose what root mounts or gives away as this data directory. */

@@ -32,6 +32,7 @@ import {
   VolumeDirectory,
   type VolumeStore,
 } from '../resources/volume-store.js';
+import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { Generations } from './generations.js';
 import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
@@ -51,7 +52,7 @@ export class VolumesLockedError extends Error {
 const toRealPath = (path: string): string =>
   existsSync(path) ? realpathSync(path) : resolve(path);
 
-export interface VolumesOptions {
+export interface VolumesOptions extends Pick<VolumeRemovalsOptions, 'removeAsEngine'> {
   /** Whether the other processes of an embedded agent may have some volumes of the directory. */
   readonly isShared?: boolean;
   readonly execUser: ExecUser | null;
@@ -68,6 +69,7 @@ export class Volumes {
   /** The mark of this worker's cluster, or null before its first registration. */
   originId: string | null = null;
   readonly generations = new Generations((volume, expected) => this.#mark(volume, expected));
+  readonly removals: VolumeRemovals;
   readonly #options: VolumesOptions;
   readonly #writers = new DirectoryLocks();
   #store: VolumeStore | null = null;
@@ -87,6 +89,7 @@ export class Volumes {
 
   constructor(options: VolumesOptions) {
     this.#options = options;
+    this.removals = new VolumeRemovals(options);
   }
 
   /**
@@ -105,7 +108,7 @@ export class Volumes {
       if (!isOwner) createOwnDirectory(source, 0o711);
       else if (!(await this.#lockDirectory(source))) throw new VolumesLockedError();
       this.#path = resolve(source);
-      this.#store = new VolumeDirectory(source, logger, clock, isShared);
+      this.#store = new VolumeDirectory(source, logger, clock, this.removals, isShared);
       if (isShared) this.#locks = new VolumeLocks(this.#path, onKilled);
       await this.#take(this.#list().lacking);
     } else this.#store = source;
@@ -283,6 +286,7 @@ export class Volumes {
   #scan(registersNext: boolean, registers = false): void {
     const { clock, logger, onChange } = this.#options;
     const before = this.declared;
+    this.removals.review();
     try {
       const { declared, lacking } = this.#list();
       this.declared = declared;

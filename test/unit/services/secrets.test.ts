@@ -158,7 +158,8 @@ for (const volumes of [[], [{ name: 'data' }]])
     t.match((await restart()).rollout, {
       state: 'rolledBack',
       failure: {
-        reason: /revoked.*services restart shop.api.*wrong.*secrets revert shop A --to 1/,
+        reason:
+          /revoked.*services restart shop.api.*wrong.*secrets revert shop A --to 1.*wrong.*revoked.*secrets set shop A/,
       },
     });
     await crash();

@@ -280,7 +280,8 @@ export class DefinitionFile {
       const { node } = this.#find([...parent.slice(0, -1), 'run', 'type']);
       return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
     }
-    if (key === 'content' && parent[2] === 'files') return this.#toText(field, path);
+    if (['content', 'mode', 'owner'].includes(key) && parent[2] === 'files')
+      return this.#toText(field, path);
     if (key === 'user' || key === 'username') return this.#toText(field, path);
     if (key === 'env_file' && parent[0] === 'services') throw this.errorAt(path, 'write envFile');
     if (TEXT_MAPS.includes(key))

@@ -8,12 +8,18 @@ const BLANK = /(?:\s|#.*)*/y;
 const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|$)/my;
 const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
 const UNQUOTED = /(?!['"]).*/y;
+/** A `$` that does not stay as it is. */
+const EXPANDED = /\$[${A-Za-z_]/;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', $: '$$' };
 
-/** A value can use `variables`, and else earlier lines. Throws an Error that names the line. */
+/**
+ * A value can use `variables`, and else earlier lines. `onExpanded` gets the name of each value in
+ * which a `$` was replaced. Throws an Error that names the line.
+ */
 export function parseEnvFile(
   content: string,
   variables: NodeJS.ProcessEnv,
+  onExpanded: (name: string) => void = () => {},
 ): Record<string, string> {
   const text = content.replaceAll('\r\n', '\n');
   const values: Record<string, string> = {};
@@ -35,17 +41,21 @@ export function parseEnvFile(
       lookUp(name) ?? fail('a $ names a variable that is not set: put the value in single quotes'),
     fail,
   };
-  const readValue = (): string => {
+  const readValue = (name: string): string => {
     const [, quote, inner = ''] = take(QUOTED) ?? [];
     if (quote === "'") return inner.replaceAll("\\'", "'");
     const value = quote
       ? inner.replace(/\\([nrt$"\\])/g, (_, letter: string) => ESCAPES[letter] ?? letter)
       : take(UNQUOTED)?.[0].replace(/ #.*/, '').trimEnd();
-    return fillVariables(value ?? fail('a value that begins with a quote must end with it'), scope);
+    if (value === undefined) return fail('a value that begins with a quote must end with it');
+    const filled = fillVariables(value, scope);
+    // Somebody who writes \$ between double quotes knows what will happen.
+    if (EXPANDED.test(quote ? inner.replace(/\\./gs, ' ') : value)) onExpanded(name);
+    return filled;
   };
   for (take(BLANK); at < text.length; take(BLANK)) {
     const [, name = '', separator] = take(NAME) ?? fail('expected NAME=VALUE');
-    const value = separator ? readValue() : lookUp(name);
+    const value = separator ? readValue(name) : lookUp(name);
     if (value !== undefined) values[name] = value;
   }
   return values;

@@ -9,9 +9,10 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
 import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
 import { inScope } from '../../../model/scope.js';
-import type { Volume } from '../../../model/volume.js';
+import { toLeftoverName, type Volume } from '../../../model/volume.js';
 import { fieldError } from '../../../protocol/errors.js';
-import type { VolumeView } from '../../../protocol/schemas/volumes.js';
+import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
+import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { volumeNotFound } from './errors.js';
@@ -23,6 +24,9 @@ import { sleep } from '../../../shared/clock.js';
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
 const COPY_WAIT_MS = 3000;
 const COPY_POLL_MS = 250;
+/** How long a deletion waits for a worker to remove the files. */
+const REMOVAL_WAIT_MS = 3000;
+const REMOVAL_POLL_MS = 50;
 
 /** Whether a move would be refused for what a ready node has last declared. */
 function lacksCopy(
@@ -52,6 +56,48 @@ function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
     problem,
     createdAt: toWallTime(state.clockSegments, volume.createdAt),
   };
+}
+
+/** What is known of the files of a deleted volume, and whether to wait for more. */
+function describeDeletion(
+  { state, leadership }: Replica,
+  volume: Volume,
+): VolumeDeletion & { readonly isFinal: boolean } {
+  const { nodeId } = volume;
+  const pending = (detail: string, isFinal: boolean) => ({
+    data: 'pending' as const,
+    detail,
+    isFinal,
+  });
+  if (leadership === null)
+    return pending(
+      `the worker of node ${nodeId} has not confirmed that the files are removed`,
+      true,
+    );
+  if (state.volumes.get(volume) !== undefined)
+    return leadership.watches.get(nodeId) === undefined &&
+      state.nodes.get(nodeId)?.state !== 'ready'
+      ? pending(`its files stay on node ${nodeId} until the worker there is connected again`, true)
+      : pending(
+          `its files are still on node ${nodeId}, whose worker has not removed them yet`,
+          false,
+        );
+  const leftovers = leadership.nodeProblems.get(nodeId)?.volumeLeftovers;
+  if (leftovers === undefined)
+    return pending(
+      `only the log of the worker on node ${nodeId} says whether all files were removed`,
+      true,
+    );
+  const leftover = leftovers.find(({ path }) => path.endsWith(toLeftoverName(volume)));
+  if (leftover === undefined) return { data: 'removed', detail: null, isFinal: true };
+  const { path, error } = leftover;
+  if (error === null)
+    return pending(
+      `node ${nodeId} is still removing ${path}. If that fails, quorate status will say so`,
+      false,
+    );
+  const detail = `its files remain in ${path} on node ${nodeId} (${error}): remove that directory as root`;
+  return { data: 'left', detail, isFinal: true };
 }
 
 export function volumeHandlers({ replica, clock }: HandlersOptions) {
@@ -98,8 +144,15 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
       return getView(id, caller);
     },
 
-    deleteVolume: async ({ params: { id } }, { caller }) => ({
-      revision: (await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller)).revision,
-    }),
+    deleteVolume: async ({ params: { id } }, { caller }) => {
+      const before = replica.state.volumes.byName.get(id);
+      const { revision } = await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller);
+      if (before === undefined)
+        return { data: 'pending', detail: 'its worker has not confirmed that yet', revision };
+      for (const untilMs = clock.nowMs() + REMOVAL_WAIT_MS; ; await sleep(clock, REMOVAL_POLL_MS)) {
+        const { isFinal, ...deletion } = describeDeletion(replica, before);
+        if (isFinal || clock.nowMs() >= untilMs) return { ...deletion, revision };
+      }
+    },
   });
 }

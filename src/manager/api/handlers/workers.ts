@@ -145,6 +145,11 @@ export function workerHandlers(options: HandlersOptions) {
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
       replica.leadership?.bindAddresses.set(command.nodeId, body.bindAddress);
+      const { volumeLeftovers, limitsContainerMemory = true } = body;
+      replica.leadership?.nodeProblems.set(command.nodeId, {
+        limitsContainerMemory,
+        ...(volumeLeftovers && { volumeLeftovers }),
+      });
       if (body.usage) replica.leadership?.usage.set(command.nodeId, body.usage);
       return {
         ...(replica.state.originId !== null && { originId: replica.state.originId }),

@@ -26,6 +26,8 @@ import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js'
 import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
 import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
+import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
+import { hasPermissions } from '../../../model/service.js';
 import { createMountPoints } from './mounts/mount-points.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
@@ -285,16 +287,41 @@ export class ContainerAttempt implements RunningAttempt {
       // This comes first, because any access to the container's files creates its mount points.
       await createParents(this.#context.docker, id, this.#volumeFiles);
       // A file may lie in a mount, where the old instance would see it.
-      if (this.#assignment.preflight) return;
-      const copied = this.#context.files.filter(
-        ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
-      );
-      await putFiles(this.#context.docker, id, copied);
+      if (this.#assignment.preflight) return await this.#checkOwners(id);
+      await this.#putFiles(id);
       if (this.#assignment.instance === undefined)
         await copyFiles(this.#context.docker, id, results);
     } finally {
       await results?.close();
     }
+  }
+
+  async #putFiles(id: string): Promise<void> {
+    const { docker, files } = this.#context;
+    const copied = files.filter(
+      ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
+    );
+    // These come first, because one of them may be the /etc/passwd that names an owner.
+    await putFiles(
+      docker,
+      id,
+      copied.filter((file) => !hasPermissions(file)),
+    );
+    const others = [...copied, ...this.#volumeFiles].filter(hasPermissions);
+    if (others.length === 0) return;
+    const { Image } = await docker.inspect(id);
+    await putFilesWithPermissions(docker, id, others, (mount) =>
+      this.#createHelper(Image, '', mount),
+    );
+  }
+
+  /** Lets a misspelt owner fail the rollout before the old instance is stopped. */
+  async #checkOwners(id: string): Promise<void> {
+    const { docker, files } = this.#context;
+    const { targets = [] } = this.#assignment.preflight ?? {};
+    // The container of a preflight lacks the files and volumes that could define further users.
+    if (!targets.some((each) => /^\/etc(\/passwd|\/group|\/)?$/.test(each)))
+      await findOwners(docker, id, files);
   }
 
   /** That is the one task with a service's config that starts. */

@@ -26,6 +26,24 @@ export class DockerApiError extends Error {
 /** The engine did not respond. It may have carried out the call all the same. */
 export class DockerUnavailableError extends Error {}
 
+export interface EngineInfo {
+  /** The directory in which the engine keeps images and containers. */
+  readonly DockerRootDir: string;
+  readonly MemoryLimit?: boolean;
+  readonly CgroupDriver?: string;
+  readonly CgroupVersion?: string;
+  readonly SecurityOptions?: readonly string[] | null;
+}
+
+/**
+ * Whether the engine holds a container to its memory limit. Podman's `MemoryLimit` describes only
+ * the kernel, although a rootless engine cannot use the control groups of version 1.
+ */
+export const limitsMemory = (info: EngineInfo): boolean =>
+  info.MemoryLimit !== false &&
+  info.CgroupDriver !== 'none' &&
+  !(info.CgroupVersion === '1' && info.SecurityOptions?.includes('name=rootless'));
+
 export interface ContainerState {
   readonly Status:
     | 'created'
@@ -218,7 +236,15 @@ export class DockerClient {
     );
   }
 
-  /** Like `extract`, but it keeps the owners of the archive on any engine, and has no timeout. */
+  /** Like `extract`, but it keeps the owners of the archive on any engine. */
+  async extractWithOwners(id: string, archive: Readable, path: string): Promise<void> {
+    const options = { path, copyUIDGID: false };
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).putArchive(archive, { ...options, abortSignal }),
+    );
+  }
+
+  /** Like `extractWithOwners`, but it has no timeout. */
   async extractUntil(id: string, archive: Readable, path: string, abortSignal: AbortSignal) {
     const options = { path, abortSignal, copyUIDGID: false };
     await this.#request((docker) => docker.getContainer(id).putArchive(archive, options), null);
@@ -291,9 +317,15 @@ export class DockerClient {
     return this.#isPodman;
   }
 
-  /** The directory in which the engine keeps images and containers. */
-  async getDataDir(): Promise<string> {
-    return (await this.#get<{ readonly DockerRootDir: string }>('/info')).DockerRootDir;
+  getInfo(): Promise<EngineInfo> {
+    return this.#get('/info');
+  }
+
+  /** Creates an image with the files of a tar archive. */
+  async importImage(repo: string, archive: Readable): Promise<void> {
+    await this.#request(async (docker, abortSignal) =>
+      text(await docker.importImage(archive, { repo, abortSignal })),
+    );
   }
 
   async getKernelVersion(): Promise<string> {

@@ -16,7 +16,12 @@ import {
 } from '../executor.js';
 import { Watchdog } from '../watchdog.js';
 import { ContainerAttempt } from './attempt.js';
-import { DockerClient, DockerUnavailableError, type ContainerSummary } from './client.js';
+import {
+  DockerClient,
+  DockerUnavailableError,
+  type ContainerSummary,
+  limitsMemory,
+} from './client.js';
 import {
   type AttemptResources,
   FILES_VARIABLE,
@@ -31,12 +36,14 @@ import { ApplicationNetworks, type NetworkMembership } from './networks/networks
 import { PulledImages } from './pulled-images.js';
 import { ContainerReaper } from './reaper.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
+import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { waitAtMost } from '../../../client/retry.js';
 import type { AttemptContext } from './context.js';
 import { renameKeepingMark, type StopMark } from './stop-marks.js';
 import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
 import { POSITIONS_VARIABLE, recoverSecrets, resolveRun } from '../../resources/resolve-run.js';
+import { MEMORY_LIMIT_ADVICE } from '../../../model/node-usage.js';
 import { isSecretId } from '../../../model/secret.js';
 
 export interface ContainerExecutorOptions {
@@ -64,7 +71,7 @@ export interface ContainerExecutorOptions {
   readonly isNeeded: (epoch: number) => boolean;
   /** Called for each container of an earlier process. The callee must resume it with start(). */
   readonly onAdopted: (attempt: AdoptedAttempt) => void;
-  /** Called when `available` or `networks.hasFirewall` changes. */
+  /** Called when `available`, `limitsMemory` or `networks.hasFirewall` changes. */
   readonly onChange: () => void;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -96,6 +103,8 @@ export class ContainerExecutor implements Executor {
   readonly images: PulledImages;
   /** Where the engine keeps its images, or null until it has said so. */
   dataDir: string | null = null;
+  /** False if the engine has said that it cannot hold containers to a memory limit. */
+  limitsMemory = true;
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
   /** Containers of an earlier process of this worker, by epoch. */
@@ -195,6 +204,11 @@ export class ContainerExecutor implements Executor {
 
   /** The attempt of a preflight ends when it has created and checked its container. */
   readonly preflight = this.start;
+
+  /** Removes `data` from the directory of a deleted volume. Throws the engine's errors. */
+  removeVolumeData(path: string): Promise<void> {
+    return removeData(this.#docker, path);
+  }
 
   get #clusterId(): string {
     return this.#options.worker.cluster?.id ?? this.#adoptedClusterId;
@@ -316,15 +330,26 @@ export class ContainerExecutor implements Executor {
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;
-    if (isAvailable && !wasAvailable) void this.#findDataDir();
+    if (isAvailable && !wasAvailable) void this.#readInfo();
     if (isAvailable !== wasAvailable || hadFirewall !== this.networks.hasFirewall) onChange();
     if (isAvailable) await this.networks.sweep(retained);
     const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
   }
 
-  async #findDataDir(): Promise<void> {
-    this.dataDir = await this.#docker.getDataDir().catch(() => null);
+  async #readInfo(): Promise<void> {
+    const { logger, onChange } = this.#options;
+    const info = await this.#docker.getInfo().catch(() => null);
+    this.dataDir = info?.DockerRootDir ?? null;
+    if (info === null || limitsMemory(info) === this.limitsMemory) return;
+    this.limitsMemory = limitsMemory(info);
+    if (!this.limitsMemory)
+      logger.log(
+        'warn',
+        `the container engine cannot enforce memory limits, so one container can use all the memory of this machine: ${MEMORY_LIMIT_ADVICE}`,
+        { code: 'memoryLimitUnenforced' },
+      );
+    onChange();
   }
 
   async #adopt(listed: readonly ContainerSummary[]): Promise<void> {

@@ -57,7 +57,18 @@ export async function copyFiles(
 
 /** The ids with which a created container will run. Throws the engine's errors. */
 export async function findUser(docker: DockerClient, id: string) {
-  const [user, group] = ((await docker.inspect(id)).Config.User || '0:0').split(':');
+  const name = (await docker.inspect(id)).Config.User || '0:0';
+  const { uid, gid } = await lookUpOwner(docker, id, name);
+  if (Number.isNaN(uid)) throw new Error(`its image has no user ${name.split(':')[0]}`);
+  return { uid, gid: gid || 0 };
+}
+
+/**
+ * Looks up `USER` or `USER:GROUP` in a container. A name that the container lacks gives NaN. The
+ * default group is the user's own group, or 0 for a number that has no entry.
+ */
+export async function lookUpOwner(docker: DockerClient, id: string, owner: string) {
+  const [user, group] = owner.split(':');
   const lookUp = async (path: string, key = ''): Promise<string[]> => {
     const file = await fetchValueFile(docker, id, path);
     const entries = (Buffer.isBuffer(file) ? `${file}` : '')
@@ -65,10 +76,9 @@ export async function findUser(docker: DockerClient, id: string) {
       .map((line) => line.split(':'));
     return entries.find(([name, , number]) => key === name || key === number) ?? [];
   };
-  const [, , uid = user, ownGid] = await lookUp('/etc/passwd', user);
+  const [, , uid = user, ownGid = '0'] = await lookUp('/etc/passwd', user);
   const gid = group === undefined ? ownGid : ((await lookUp('/etc/group', group))[2] ?? group);
-  if (Number.isNaN(Number(uid))) throw new Error(`its image has no user ${user}`);
-  return { uid: Number(uid), gid: Number(gid) || 0 };
+  return { uid: Number(uid), gid: Number(gid) };
 }
 
 /** Reads a small file of a container, by default its value file. Throws the engine's errors. */

@@ -1,7 +1,15 @@
 import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { lchownSync, mkdirSync, mkdtempSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
+import {
+  chmodSync,
+  lchownSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmdirSync,
+  writeFileSync,
+} from 'node:fs';
 import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
@@ -54,10 +62,11 @@ export class ScratchDirectories {
 
   /** Writes files that only the program's user can read. Call it from the `fill` of `create`. */
   writeFiles(directory: string, files: readonly ResolvedFile[]): void {
-    for (const { target, content } of files) {
+    for (const { target, content, mode } of files) {
       const path = join(directory, join('/', target));
       mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
       writeFileSync(path, content, { mode: 0o400 });
+      if (mode !== undefined) chmodSync(path, mode);
     }
     if (this.#user === null || files.length === 0) return;
     for (const name of ['', ...readdirSync(directory, { recursive: true, encoding: 'utf8' })])

@@ -12,6 +12,7 @@ import { computeImageVolumeAlerts } from './image-volume-alerts.js';
 import { computeFailingQueueAlerts, computeQueueAlerts } from './queue-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
+import { computeNodeProblemAlerts } from './node-alerts.js';
 import { computeProxyAlerts } from './proxy-alerts.js';
 import { computeSpreadAlerts } from './spread-alerts.js';
 import { computeUnschedulableAlerts } from './unschedulable-alerts.js';
@@ -50,6 +51,7 @@ export function computeAlerts(
         ]),
     ...computeLostNodeAlerts(state, scope),
     ...computeFirewallAlerts(state, scope),
+    ...computeNodeProblemAlerts(replica, scope),
     ...listTrouble(state, scope),
     ...computeScheduleAlerts(state, scope),
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),

@@ -22,11 +22,13 @@ export function findProxyProblem(replica: Replica): string | null {
 }
 
 /** A silent proxy matters only to those who have a service with a route. */
-export function computeProxyAlerts(replica: Replica, scope: Scope): Alert[] {
-  const text = findProxyProblem(replica);
-  if (text === null) return [];
-  const hasRoute = [...replica.state.services.byId.values()].some(
+export const hasRoute = ({ state }: Replica, scope?: Scope): boolean =>
+  [...state.services.byId.values()].some(
     ({ route, queue }) => route !== null && inScope(scope, queue),
   );
-  return hasRoute ? [createAlert('proxySilent', null, text, 'services')] : [];
+
+export function computeProxyAlerts(replica: Replica, scope: Scope): Alert[] {
+  const text = findProxyProblem(replica);
+  if (text === null || !hasRoute(replica, scope)) return [];
+  return [createAlert('proxySilent', null, text, 'services')];
 }

@@ -60,7 +60,7 @@ import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
 import { withOptions } from '../../../../model/spec.js';
 import { createMountCheck } from './mount-writers.js';
 import { createWriterCheck } from './writers.js';
-import { describePorts, describeTag } from './notes.js';
+import { describeMemoryLimit, describePorts, describeTag } from './notes.js';
 import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { FileSecrets } from './file-secrets.js';
@@ -497,6 +497,7 @@ function planService(
   const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
   const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
   const { notes, warnings } = describePorts(replica, parsed);
+  warnings.push(...describeMemoryLimit(replica, parsed));
   if (existing) warnings.push(...listImageVolumeWarnings(existing, parsed.template));
   const isNew = current === undefined || existing?.isRemoving;
   if (existing && !isNew && !replacesInstances) notes.push(...describeTag(existing));

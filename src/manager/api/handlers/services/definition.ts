@@ -9,6 +9,7 @@ import { inScope } from '../../../../model/scope.js';
 import {
   findDefaultPort,
   findSingleWriterData,
+  hasPermissions,
   type HealthCheck,
   type InstanceTemplate,
   isReachable,
@@ -88,6 +89,12 @@ export function parseService(
     throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
+  const permitted = definition.files?.findIndex(hasPermissions) ?? -1;
+  if (permitted >= 0 && !hasRule(replica.state, 'filePermissions')) {
+    const gated = { option: 'a mode or an owner', version: RULES.filePermissions.since };
+    const reason = formatTooEarly(gated, replica.state.version);
+    throw fieldError(['files', permitted], reason, 'body', 'upgradeUnfinished');
+  }
   const addresses = parseReferences(definition, ports, find);
   const { updateGroup = null } = definition;
   if (updateGroup !== null && !application)
@@ -358,7 +365,9 @@ function parseTask(
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
   return {
     id: spec.id,
-    run: spec.run,
+    run: definition.files?.some(hasPermissions)
+      ? ({ ...spec.run, hasFilePermissions: true } as typeof spec.run)
+      : spec.run,
     ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec)),
   };
 }

@@ -3,6 +3,7 @@ import { findEligibleNodes, type ObservedInstance } from '../../../../cluster/qu
 import { isWildcardAddress } from '../../../../model/addresses.js';
 import type { NodeId } from '../../../../model/ids.js';
 import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../../../model/service.js';
+import { MEMORY_LIMIT_ADVICE } from '../../../../model/node-usage.js';
 import { withOptions } from '../../../../model/spec.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -60,6 +61,18 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
       });
   }
   return remarks;
+}
+
+/** Warns if a container that asks for memory may get a node whose engine ignores that limit. */
+export function describeMemoryLimit(replica: Replica, service: ParsedService): Remarks['warnings'] {
+  const { run, resources } = service.template.task;
+  if (run.type !== 'container' || !resources?.memoryMiB) return [];
+  const nodeIds = listPossibleNodes(replica, service).filter(
+    (id) => replica.leadership?.nodeProblems.get(id)?.limitsContainerMemory === false,
+  );
+  if (nodeIds.length === 0) return [];
+  const text = `the container engine of ${formatNodes(nodeIds)} cannot enforce resources.memory, so an instance there can use more: ${MEMORY_LIMIT_ADVICE}`;
+  return [{ code: 'memoryLimitUnenforced', text }];
 }
 
 /** For a service whose instances stay: its tag may have moved, which only a node could see. */

@@ -4,6 +4,7 @@ import type { ServiceReference } from '../../../../model/addresses.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import { fillReferences } from '../../../../model/parameters.js';
 import {
+  type FilePermissions,
   type InstanceFile,
   type InstanceTemplate,
   isReachable,
@@ -17,6 +18,11 @@ import { listTmpfsTargets } from '../../../../model/options/engine.js';
 import { toSecretName } from '../../../../model/secret.js';
 
 const MAX_FILES_BYTES = 128 << 10;
+/** There is no fourth digit, because a file must not give anybody the rights of its owner. */
+const MODE = /^(0o?)?[0-7]{3}$/;
+const OWNER = /^\w[\w.-]*(:\w[\w.-]*)?$/;
+/** The largest id that fits into the header of the archive in which an engine gets the files. */
+const MAX_OWNER_ID = 0o7777777;
 /** Names without control characters, none of which is `.` or `..`. */
 const TARGET = /^\/?(?:(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,255}(?:\/(?!$)|$))+$/u;
 
@@ -59,7 +65,8 @@ export function toConfigFields({ task, secretEnv, files: stored }: InstanceTempl
 function parseFiles(definition: ServiceDefinition): InstanceFile[] {
   const { files = [], image, mounts = [], volumes = [] } = definition;
   let bytes = 0;
-  const parsed = files.map(({ target, content, secret }, index): InstanceFile => {
+  const parsed = files.map((file, index): InstanceFile => {
+    const { target, content, secret } = file;
     const fail = (reason: string, ...field: string[]): never => {
       throw fieldError(['files', index, ...field], reason);
     };
@@ -88,10 +95,30 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
       fail(
         `the files of a service may have ${MAX_FILES_BYTES} bytes in all: use an image or a mount`,
       );
-    return content === undefined ? { target, secret: secret as string } : { target, content };
+    const source = content === undefined ? { secret: secret as string } : { content };
+    return { target, ...source, ...parsePermissions(file, image !== undefined, fail) };
   });
   return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
 }
+
+function parsePermissions(
+  { mode, owner }: FilePermissions,
+  isContainer: boolean,
+  fail: (reason: string, field: string) => never,
+): FilePermissions {
+  if (mode !== undefined && !MODE.test(mode))
+    fail('expected three octal digits, such as 0600 or 0755', 'mode');
+  if (owner !== undefined && !isContainer)
+    fail("a program's files always belong to the user that runs it: remove the owner", 'owner');
+  if (owner !== undefined && (!OWNER.test(owner) || owner.split(':').some(isIdTooLarge)))
+    fail(
+      `expected USER or USER:GROUP, such as postgres or 999:999, with numbers up to ${MAX_OWNER_ID}`,
+      'owner',
+    );
+  return { ...(mode && { mode: `0${mode.slice(-3)}` }), ...(owner && { owner }) };
+}
+
+const isIdTooLarge = (name: string): boolean => /^\d+$/.test(name) && Number(name) > MAX_OWNER_ID;
 
 /** The variables that refer to no port of the instance. */
 export function omitPortVariables(env: ServiceDefinition['env'] = {}) {

@@ -54,10 +54,19 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
       (each) => `quorate secrets revert ${toSecretArguments(each)} --to ${old.secrets?.[each]}`,
     );
     const cause = `This version had a new value of ${formatNames(changed)}`;
-    const ifWrong = `If the new value is wrong, run: ${reverts.join('; ')}`;
-    const ifRevoked = `If the old value is revoked, run: quorate services restart ${id}`;
-    if (isRolledBack) sentences.push(`${cause}, and the old one is restored`, ifRevoked, ifWrong);
-    else sentences.push(cause, `${ifWrong}, and apply the file again`);
+    const sets = changed.map((each) => `quorate secrets set ${toSecretArguments(each)}`).join('; ');
+    const restart = `quorate services restart ${id}`;
+    const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;
+    const ifWrong = `If the new value is wrong and the old value still works, run: ${reverts.join('; ')}`;
+    const ifBoth = `If the new value is wrong and the old value is revoked, enter the right value with: ${sets}`;
+    if (isRolledBack)
+      sentences.push(
+        `${cause}, and the old one is restored`,
+        ifRevoked,
+        ifWrong,
+        `${ifBoth}; and then run: ${restart}`,
+      );
+    else sentences.push(cause, ifWrong, ifBoth, 'In both cases, apply the file again afterwards');
   }
   const files = failed.template.task.secrets?.filter((each) => !isSecretId(each)) ?? [];
   if (files.length > 0 && isSame(failed.template, old.template))

@@ -37,6 +37,8 @@ export function findVolumeFiles(
 export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<void> {
   for (const { source, content } of files) {
     await mkdir(dirname(source), { recursive: true, mode: 0o700 });
+    // Before a restart in place, the file may have been given to another owner.
+    await rm(source, { force: true });
     await writeFile(source, content);
     await chmod(source, 0o644);
   }

@@ -1,0 +1,44 @@
+import { createHash } from 'node:crypto';
+import type { DockerClient } from '../client.js';
+import { HELPER_TARGET } from './image-files.js';
+
+/**
+ * Lets the engine remove the directory `data` of a deleted volume, whose files belong to the users of
+ * containers. The node may have no image with `rm` in it, so nothing is run. Instead, the engine
+ * extracts an empty file in the place of the directory, which removes the directory first.
+ */
+export async function removeData(docker: DockerClient, volumePath: string): Promise<void> {
+  const { default: tar } = await import('tar-stream');
+  const key = createHash('sha256').update(volumePath).digest('hex').slice(0, 16);
+  const packEmptyFile = (name: string) => {
+    const archive = tar.pack();
+    archive.entry({ name }, '');
+    archive.finalize();
+    return archive;
+  };
+  // With this name, the next try cleans up after a worker that was killed meanwhile.
+  const name = `quorate-remover-${key}`;
+  const image = `localhost/${name}`;
+  const cleanUp = async (): Promise<void> => {
+    await docker.remove(name);
+    await docker.removeImage(image);
+  };
+  await cleanUp();
+  try {
+    await docker.importImage(image, packEmptyFile(key));
+    // Whatever is mounted inside the volume is not its data, and must stay out of the engine's reach.
+    const BindOptions = { NonRecursive: true };
+    const id = await docker.create(name, {
+      Image: image,
+      Cmd: ['unused'],
+      HostConfig: {
+        NetworkMode: 'none',
+        Mounts: [{ Type: 'bind', Source: volumePath, Target: HELPER_TARGET, BindOptions }],
+      },
+    });
+    const { signal } = new AbortController();
+    await docker.extractUntil(id, packEmptyFile('data'), HELPER_TARGET, signal);
+  } finally {
+    await cleanUp();
+  }
+}

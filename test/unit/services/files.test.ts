@@ -1,0 +1,44 @@
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
+import { nodesOf, ServiceCluster } from './helpers.js';
+
+const withFile = (permissions: object, more: ServiceDefinition = { image: 'db' }) => ({
+  ...more,
+  files: [{ target: '/key', content: 'text', ...permissions }],
+});
+
+t.test('the mode and owner of a file are checked, and reach the worker', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  for (const mode of ['4755', '0800', '60', 'rw', ''])
+    await t.rejects(c.apply('db', withFile({ mode })), { message: /mode.*octal digits/ });
+  for (const owner of ['', ':1', 'a:b:c', '-1', '1:2097152'])
+    await t.rejects(c.apply('db', withFile({ owner })), { message: /owner.*USER:GROUP/ });
+  await t.rejects(c.apply('db', withFile({ owner: '1' }, {})), { message: /a program's files/ });
+
+  const { definition } = await c.deploy('db', withFile({ mode: '600', owner: 'postgres' }));
+  const { files } = withFile({ mode: '0600', owner: 'postgres' });
+  t.same(definition.files, files);
+  t.match([...(c.workers.get('w1')?.attempts.values() ?? [])], [{ config: { files } }]);
+  t.equal((await c.apply('db', definition)).changes[0]?.action, 'none');
+  const { changes } = await c.apply('db', {
+    ...definition,
+    ...withFile({ mode: '0o640', owner: 'postgres' }),
+  });
+  t.match(changes, [{ replacesInstances: true, fields: [{ before: '0600', after: '0640' }] }]);
+
+  await c.setVersion({ number: 3, release: '0.6.0', next: null });
+  await t.rejects(c.apply('other', withFile({ mode: '600' })), { code: 'upgradeUnfinished' });
+});
+
+for (const run of [{ image: 'db' }, {}])
+  t.test(`a worker that would ignore a mode does not get ${JSON.stringify(run)}`, async (t) => {
+    const c = await ServiceCluster.open([]);
+    await c.join('old', 'a', 10, {
+      capabilities: { programs: true, containers: true, handlers: [] },
+    });
+    await c.apply('db', withFile({ mode: '0600' }, { ...run, replicas: 2 }));
+    const { blocked } = await c.until('db', (view) => view.blocked !== null);
+    t.match(blocked, /mode and owner of a file: upgrade it to 0\.7\.0/);
+    await c.join('new', 'a');
+    t.same(nodesOf(await c.settle('db')), ['new', 'new']);
+  });

@@ -1,0 +1,68 @@
+import { toLeftoverName, type VolumeRef } from '../../../src/model/volume.js';
+import { limitsMemory } from '../../../src/worker/executors/docker/client.js';
+import t from '../../exact-tap.js';
+import { ServiceCluster } from './helpers.js';
+
+const listAlerts = async (c: ServiceCluster) =>
+  (await c.call('getAlerts')).alerts.map(({ code, subject }) => `${code} ${subject}`);
+
+/** Deletes a volume. Its worker then registers with what `declare` returns, unless that is null. */
+async function deleteVolume(declare: (path: string) => object | null) {
+  const c = await ServiceCluster.open(['a']);
+  const params = { id: 'db' };
+  await c.call('createVolume', { params, body: { nodeId: 'w1' } });
+  await c.elapse(500);
+  const declared = declare(`/volumes/${toLeftoverName(c.disks.get('w1')?.[0] as VolumeRef)}`);
+  const deletion = c.sim.call(c.sim.leader, 'deleteVolume', { params });
+  await c.sim.elapse(200);
+  if (declared !== null) await c.join('w1', 'a', 10, { volumes: [], ...declared });
+  return { ...(await c.sim.wait(deletion)), alerts: await listAlerts(c) };
+}
+
+t.test('a deletion is a success only when the worker has removed the files', async (t) => {
+  const left = (error: string | null) => (path: string) => ({ volumeLeftovers: [{ path, error }] });
+  t.match(await deleteVolume(() => ({ volumeLeftovers: [] })), { data: 'removed', alerts: [] });
+  t.match(await deleteVolume(() => null), { data: 'pending', detail: /still on node w1/ });
+  t.match(await deleteVolume(() => ({})), { data: 'pending', detail: /only the log/ });
+  t.match(await deleteVolume(left(null)), {
+    data: 'pending',
+    detail: /still removing/,
+    alerts: [],
+  });
+  t.match(await deleteVolume(left('EACCES')), {
+    data: 'left',
+    detail: /remain in \/volumes\/\.tmp-db-\S+ on node w1 \(EACCES\)/,
+    alerts: ['volumeDataLeft w1'],
+  });
+});
+
+t.test('an engine that ignores memory limits is named once a limit is asked for', async (t) => {
+  const c = await ServiceCluster.open([]);
+  await c.join('w1', 'a', 10, {
+    limitsContainerMemory: false,
+    capacity: { cpuMillis: 0, memoryMiB: 1024, slots: 10 },
+  });
+  const resources = { memory: '64MiB' };
+  for (const [id, definition] of Object.entries({
+    program: { resources },
+    free: { image: 'db' },
+  })) {
+    t.equal((await c.apply(id, definition)).changes[0]?.warnings, undefined);
+    await c.settle(id);
+  }
+  t.same(await listAlerts(c), []);
+  const { changes } = await c.apply('db', { image: 'db', resources });
+  t.match(changes[0]?.warnings, [{ code: 'memoryLimitUnenforced', text: /node w1/ }]);
+  await c.settle('db');
+  t.same(await listAlerts(c), ['memoryLimitUnenforced w1']);
+});
+
+t.test('a rootless engine has no memory limits on cgroups v1, whatever it claims', async (t) => {
+  const info = { DockerRootDir: '/', MemoryLimit: true, CgroupVersion: '1' };
+  const rootless = { ...info, SecurityOptions: ['name=seccomp,profile=default', 'name=rootless'] };
+  t.equal(limitsMemory(info), true);
+  t.equal(limitsMemory(rootless), false);
+  t.equal(limitsMemory({ ...rootless, CgroupVersion: '2' }), true);
+  t.equal(limitsMemory({ ...rootless, CgroupVersion: '2', CgroupDriver: 'none' }), false);
+  t.equal(limitsMemory({ ...info, MemoryLimit: false }), false);
+});

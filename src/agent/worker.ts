@@ -48,6 +48,7 @@ export class InProcessWorker implements AgentWorker {
       ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
       ...options,
       nodeId,
+      isAgent: true,
       managers: [address],
       token,
       watchToken: (listener) => {

@@ -72,6 +72,8 @@ export interface WorkerCredential {
   readonly tokenId: string;
   /** The fingerprint of its public key, or null in a cluster without TLS. */
   readonly key: string | null;
+  /** Set for the worker of an agent without TLS, which as an admin may take any name. */
+  readonly isAgent?: true;
 }
 
 /** Owns a node's name. Outlives the node, so a stopped worker can return with its certificate. */

@@ -54,6 +54,8 @@ export const FIRST_VERSION: ClusterVersion = {
  * and the fields of the tables in `Versions`, have their versions there instead.
  */
 export const RULES = {
+  /** The worker of an agent takes its node's name from any other token (commands/node-owners.ts). */
+  agentsOwnTheirNodes: { since: 4 },
   /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
   applicationSecrets: { since: 3 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */

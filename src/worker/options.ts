@@ -107,6 +107,8 @@ export interface WorkerOptions {
    * worker that the managers reject then waits for one instead of stopping.
    */
   readonly watchToken?: (listener: (token: string) => void) => void;
+  /** For agents: the node belongs to the agent, so no other worker can take it while it is down. */
+  readonly isAgent?: boolean;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly connection?: ConnectionPort;
   /** The source of time and timers, for tests. Default: the system's. */
@@ -234,6 +236,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     allowServiceExec: true,
     embedded: true,
     watchToken: true,
+    isAgent: true,
     connection: true,
     clock: true,
     random: true,

@@ -97,7 +97,7 @@ const RETRY_MS = 100;
 /** The interval of heartbeats until a leader has named one. */
 const FIRST_HEARTBEAT_MS = 1500;
 const REMOVED_PAUSE_MS = 1000;
-/** The delay of the first "no leader" warning, and the interval of later ones. */
+/** The delay of the first warning that there is no leader or no registration, and the interval of later ones. */
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
@@ -138,6 +138,8 @@ export class WorkerSession {
   #specChanged = false;
   /** The code of the last rejection since the last registration. Its repeats are not logged. */
   #rejectedWith: string | null = null;
+  /** When to warn that registrations keep failing. null if none has failed since the last success. */
+  #warnAt: number | null = null;
   /** The current registration has no capacity. */
   #withoutCapacity = false;
   /** The callers of `updateSpec` whose change has not been sent, and those whose change has. */
@@ -377,6 +379,10 @@ export class WorkerSession {
       this.#onRegistered(leader, result.response, body.held);
       return result.response;
     }
+    this.#warnIfStuck(
+      leader,
+      result.kind === 'unreachable' ? result.reason : result.problem.detail,
+    );
     if (result.kind === 'unreachable')
       this.#connection.markFailed(leader, `not reached (${result.reason})`);
     else {
@@ -404,6 +410,19 @@ export class WorkerSession {
     return null;
   }
 
+  /** A single failure is normal during a failover, but a `start()` that hangs must say why. */
+  #warnIfStuck(leader: string, reason: string): void {
+    const nowMs = this.#clock.nowMs();
+    this.#warnAt ??= nowMs + NO_LEADER_MS;
+    if (nowMs < this.#warnAt) return;
+    this.#warnAt = nowMs + NO_LEADER_AGAIN_MS;
+    this.#logger.log(
+      'warn',
+      'the worker cannot register its node, and gets no tasks until it can: it keeps trying',
+      { leader, reason },
+    );
+  }
+
   #onRegistered(
     leader: string,
     response: RegisterResponse,
@@ -411,6 +430,7 @@ export class WorkerSession {
   ): void {
     this.stats.registrations++;
     this.#rejectedWith = null;
+    this.#warnAt = null;
     this.#session = response.session;
     // The cluster may have been restored to a time before children ran.
     this.#attempts.resultCache.clear();

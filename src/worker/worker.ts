@@ -69,6 +69,7 @@ const ASK_LEADER_MS = 2000;
 const LAST_REPORT_MS = 2000;
 /** The grace period of attempts that do not count any more. */
 const ABANDON_GRACE_MS = 5000;
+const SLOW_LOAD_MS = 30_000;
 const MAX_SLOTS = 100_000;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
@@ -333,6 +334,7 @@ export class Worker {
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.
         incarnation: [this.#identity.key, start, this.#identity.bootId].filter(Boolean).join('.'),
+        agent: options.isAgent === true,
         ...(this.#metrics && { metrics: this.#metrics.advertisedAddress }),
         ...(this.#address !== null && { address: this.#address }),
         ...(this.#containers && { bindAddress: this.#options.bindAddress ?? null }),
@@ -371,7 +373,7 @@ export class Worker {
     return this;
   }
 
-  /** Resolves at the node's first registration. Retries until then, or until close(). */
+  /** Resolves at the node's first registration. Retries until then, or until close(), and logs why it waits. */
   start(): Promise<void> {
     this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
     return this.#registered;
@@ -480,7 +482,7 @@ export class Worker {
       await this.#claims.begin();
     }
     this.#secrets = await openSecrets(this.#startup, () => this.#session.reregister());
-    await this.handlers.catch((cause: Error) => {
+    await this.#awaitHandlers().catch((cause: Error) => {
       if (this.#stopping === null)
         throw new Error(`the handler module ${cause.message}`, { cause });
     });
@@ -493,6 +495,18 @@ export class Worker {
     await this.#containers?.open();
     await this.#refreshAddress();
     return true;
+  }
+
+  /** Says why `start()` is still waiting, if the import of a module is slow or hangs. */
+  async #awaitHandlers(): Promise<void> {
+    // Modules load in real time, even under the clock of a test.
+    const timer = systemClock.after(SLOW_LOAD_MS, () =>
+      this.#logger.log(
+        'warn',
+        'the worker has not started yet, because its handlers are still being loaded: check what their module waits for when it is imported',
+      ),
+    );
+    await this.handlers.finally(() => timer.cancel());
   }
 
   /** Registers again if the address has changed. Rejects if it is unknown. */

@@ -8,6 +8,7 @@ import {
 } from '../../model/access.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
+import { hasRule } from '../../model/versions.js';
 
 /** Who may use the name of a node: docs/decisions/security.md. */
 
@@ -29,6 +30,10 @@ export function ownsNode(
   return owner?.key === key && owner.token.id === tokenId;
 }
 
+/** The name of the agent whose token owns this node's name, or undefined. */
+export const findOwningAgent = ({ access }: ClusterState, nodeId: NodeId): string | undefined =>
+  access.tokens.get(access.nodeOwners.get(nodeId)?.token.id ?? '')?.manager;
+
 /** The nodes of an agent are NAME, and NAME-2 and so on for further processes on its directory. */
 function isAgentNode({ access }: ClusterState, nodeId: NodeId, agent: string | undefined): boolean {
   if (agent === undefined) return false;
@@ -47,6 +52,7 @@ export function checkClaim(
   if (ownsNode(state, nodeId, claimant)) return null;
   const token = state.access.tokens.get(claimant.tokenId);
   if (token === undefined) return { code: 'credentialRevoked', nodeId };
+  if (claimant.isAgent && hasRule(state, 'agentsOwnTheirNodes')) return null;
   const owner = state.access.nodeOwners.get(nodeId);
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
   if (isAgentNode(state, nodeId, token.manager) && owner?.token.id !== token.id) return null;

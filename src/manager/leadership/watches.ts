@@ -48,6 +48,8 @@ export class Watch
   confirms = false;
   /** It gets no heartbeats. Only for readers that confirm: they can probe their connection. */
   isQuiet = false;
+  /** The worker may act for any node, so it serves this node without owning its name. */
+  isOfAdmin = false;
   /** The next set has changes of volumes, if only empty ones, after which a worker lists its own. */
   isScanDue = false;
   /** When the next heartbeat update is due, on the monotonic clock. */

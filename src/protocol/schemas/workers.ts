@@ -103,6 +103,11 @@ export const RegisterBodySchema = Type.Object({
    * identifies the boot of the machine, so that tasks are not blamed for a reboot.
    */
   incarnation: Id,
+  /**
+   * Whether this is the worker of an agent. Such a node belongs to its agent even while the agent is
+   * down, and other workers are rejected (nodeConflict). Workers before 0.7.0 do not say.
+   */
+  agent: Type.Optional(Type.Boolean()),
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
   /**
    * The session of this worker's last registration. Missing at its start. Rejected

@@ -107,6 +107,8 @@ export interface HistoryPort {
   suspendAfterStop(): Promise<void>;
   /** Calls the one listener with the announced length of the history, now and whenever it grows. */
   watch(listener: (length: number) => void): void;
+  /** Calls the one listener when the worker begins to close, or at once if it has begun already. */
+  watchClosing(listener: () => void): void;
 }
 
 /** Runs a health check beside an attempt. `error` is null if it has succeeded. */

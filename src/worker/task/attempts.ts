@@ -272,6 +272,9 @@ export class Attempts {
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
+    for (const attempt of this.#byEpoch.values())
+      if (attempt.assignment.run.type === 'handler')
+        openHistory(attempt, this.#options).onWorkerClosing();
     if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
     this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
     this.#drainsOnlyTasks = false;
@@ -420,7 +423,7 @@ export class Attempts {
         else if (rateLimits && !this.#reservedRateGuard.admit(rateLimits, this.#clock.nowMs()))
           this.#releaseUnstarted(
             attempt,
-            'it got its process late, and would have exceeded the rate limit',
+            'it got its thread or process late, and would have exceeded the rate limit',
           );
         else this.#launchWithDevices(attempt);
       });

@@ -34,6 +34,8 @@ export class RemoteHistory implements HistoryPort {
   #suspendsAfterStop = false;
   #length = 0;
   #listener: ((length: number) => void) | null = null;
+  #isWorkerClosing = false;
+  #closingListener: (() => void) | null = null;
 
   constructor(assignment: Assignment, options: HistoryOptions) {
     this.#assignment = assignment;
@@ -127,6 +129,16 @@ export class RemoteHistory implements HistoryPort {
     // A thread that is blocked would never end the pause itself.
     if (this.#pausedAtLength !== null && length > this.#pausedAtLength) this.#resetTimeout(null);
     this.#listener?.(this.#length);
+  }
+
+  watchClosing(listener: () => void): void {
+    this.#closingListener = listener;
+    if (this.#isWorkerClosing) listener();
+  }
+
+  onWorkerClosing(): void {
+    this.#isWorkerClosing = true;
+    this.#closingListener?.();
   }
 
   /** Ends the reads. */

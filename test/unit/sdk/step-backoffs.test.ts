@@ -182,6 +182,59 @@ t.test('a close waits for a backoff until its timeout, and throws nothing', asyn
   }
 });
 
+t.test(
+  'a closing worker leaves the last retry to another worker, and throws nothing',
+  async (t) => {
+    const { cluster, client, log, second, flaky, deploy, submit, after } = await setUp(t);
+    await submit(flaky(Number.POSITIVE_INFINITY), every('2s'));
+    await after('0s');
+    await deploy(flaky(1));
+    await cluster.workers[0]?.close();
+    t.equal(second(), 4, 'the close does not wait for its timeout');
+    t.same([await after('1s'), log], ['done', [0, 2, 4]]);
+    t.match(await client.getTask('main'), {
+      attempts: [{ outcome: 'suspended' }, { outcome: 'succeeded' }],
+    });
+  },
+);
+
+t.test('first tries still start on a closing worker, beside a retry that it leaves', async (t) => {
+  const { cluster, log, deploy, submit, after } = await setUp(t);
+  const on =
+    (worker: string): Handler =>
+    async (_, { step }) => {
+      const run = (name: string) => void log.push(`${name} on ${worker}`);
+      const call = step('call', () => (worker === 'old' ? down() : run('call')), {
+        maxAttempts: 2,
+      });
+      const others = step('slow', () => cluster.sleep('5s')).then(() =>
+        step('once', () => run('once'), { maxAttempts: 1 }),
+      );
+      await Promise.all([call, others]).catch((error) => log.push(error.name));
+      return 'done';
+    };
+  await submit(on('old'), { ...every('1s'), maxAttempts: 1 });
+  await after('0s');
+  await deploy(on('new'));
+  await cluster.workers[0]?.close();
+  t.same([await after('1s'), log], ['done', ['once on old', 'call on new']]);
+});
+
+t.test('a last retry is also left if its backoff has ended in an earlier run', async (t) => {
+  const { cluster, log, deploy, submit, after } = await setUp(t);
+  const on =
+    (worker: string): Handler =>
+    async (_, { step }) => {
+      await cluster.sleep('1s');
+      return step('call', () => (log.push(worker) && worker === 'new') || down());
+    };
+  await submit(on('old'), { ...every('2m'), maxAttempts: 2 });
+  await after('121500ms');
+  await cluster.workers[0]?.close();
+  await deploy(on('new'));
+  t.same([await after('1m'), log], [true, ['old', 'new']]);
+});
+
 t.test('a timeout behind the lock of a backoff is free, unlike one in other code', async (t) => {
   const { cluster, client, deploy } = await setUp(t);
   const mutex = new Mutex();

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync, writeFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import { defineHandlers } from '../../../src/worker/index.js';
 
@@ -28,6 +29,14 @@ export default defineHandlers({
       );
     return step('call', ({ attempt }) => attempt > 1 || Promise.reject(new Error('503')));
   },
+  /** Its first try fails when `file` exists. Any error that reaches the handler is written there. */
+  lastRetry: (file: string, { step, progress }) =>
+    step('call', async ({ attempt }) => {
+      if (attempt > 1) return 'in a thread';
+      progress(0.5);
+      while (!existsSync(file)) await setTimeout(10);
+      throw new Error('503');
+    }).catch((error) => writeFileSync(file, String(error))),
   races: (_input: unknown, { waitForSignal }) =>
     Promise.race([waitForSignal('never'), setTimeout(300, 'timer')]),
   async large(_input: unknown, { step, sleep }) {

@@ -1,9 +1,10 @@
 /** Steps in a handler's thread, against real managers. test/unit/sdk/steps.test.ts has the rules. */
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
+import type { Handler } from '../../../src/index.js';
 import { StoppedError, Worker } from '../../../src/worker/index.js';
 import { isQuick } from '../../slow.js';
 import { waitFor } from '../../e2e/cluster.js';
@@ -73,6 +74,26 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   await waitFor('the backoff', hasFailed, () => 'no entry');
   await worker.close({ timeout: '1m' });
   t.equal((await client.getTask(last.id)).state, 'succeeded', 'a close waits for a retry');
+});
+
+t.test('a thread of a closing worker leaves the last retry to another worker', async (t) => {
+  const cluster = await InProcessCluster.open(t, 1);
+  const options = { managers: [cluster.addressOf(1)], dataDir: null, logger: silentLogger };
+  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const old = cluster.closing(new Worker({ nodeId: 'old', handlers, threads: 1, ...options }));
+  await old.start();
+  const client = cluster.closing(new QuorateClient({ managers: options.managers }));
+  const file = join(cluster.root, 'fail');
+  const { id } = await client.submit('lastRetry', file, { maxAttempts: 2, backoff: { delay: 10 } });
+  await waitFor('the first try', async () => (await client.getTask(id)).progress !== null);
+  const closed = old.close({ timeout: '1h' });
+  writeFileSync(file, '');
+  await closed;
+  const lastRetry: Handler = (_, { step }) =>
+    step('call', ({ attempt }) => `try ${attempt} elsewhere`);
+  await cluster.closing(new Worker({ nodeId: 'new', handlers: { lastRetry }, ...options })).start();
+  t.equal((await client.waitFor(id)).result?.value, 'try 2 elsewhere');
+  t.equal(readFileSync(file, 'utf8'), '', 'nothing was thrown into the handler');
 });
 
 t.test(

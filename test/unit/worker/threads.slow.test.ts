@@ -6,6 +6,8 @@ import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index.js';
 import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
 import { Worker } from '../../../src/worker/worker.js';
+import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.js';
+import { settle } from '../../manual-clock.js';
 import { assignment, handler } from './helpers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { formatErrorChain } from '../../../src/model/error-text.js';
@@ -24,25 +26,34 @@ function open(t: Test, threads: number, module = MODULE) {
   t.teardown(() => executor.close());
   let epoch = 0;
   const progress: unknown[] = [];
-  const start = (name: string, more: Partial<Assignment> = {}): RunningAttempt =>
-    executor.start(
-      { ...assignment(++epoch), run: handler(name, { x: 1 }), ...more },
+  /** Resolves when the attempt has got its thread. */
+  const start = async (
+    name: string,
+    more: Partial<Assignment> = {},
+    resources?: AttemptResources,
+  ): Promise<RunningAttempt> => {
+    const assigned = { ...assignment(++epoch), run: handler(name, { x: 1 }), ...more };
+    const reservation = executor.reserve(assigned);
+    await reservation.ready;
+    const attempt = reservation.start(
+      assigned,
       { progress: (...told) => progress.push(told), output: new AttemptOutput() },
+      resources,
     );
-  return {
-    executor,
-    start,
-    progress,
-    run: (name: string): Promise<ExecutionOutcome> => start(name).done,
+    void attempt.done.then(reservation.release);
+    return attempt;
   };
+  const run = async (...values: Parameters<typeof start>): Promise<ExecutionOutcome> =>
+    (await start(...values)).done;
+  return { executor, start, progress, run };
 }
 
 t.test('a thread decodes its input, and encodes its result', async (t) => {
-  const { start } = open(t, 1);
+  const threads = open(t, 1);
   const input = 'large '.repeat(1000);
   const payload = encodeValue(input) as EncodedPayload;
   const run = (payload: EncodedPayload) =>
-    start('tell', { run: { type: 'handler', name: 'tell', input: null, payload } }).done;
+    threads.run('tell', { run: { type: 'handler', name: 'tell', input: null, payload } });
   t.match(decodeValue((await run(payload)).result.payload as EncodedPayload), { input });
   t.match(await run({ ...payload, length: 1 }), {
     state: 'failed',
@@ -51,16 +62,12 @@ t.test('a thread decodes its input, and encodes its result', async (t) => {
 });
 
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
-  const { executor, run, progress } = open(t, 2);
+  const { executor, start, run, progress } = open(t, 2);
   t.same((await executor.handlers).names.slice(0, 2), ['tell', 'throws']);
   const provided = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
-  const told = executor.start(
-    { ...assignment(99), run: handler('given') },
-    { progress() {}, output: new AttemptOutput() },
-    provided,
-  );
+  const told = await start('given', {}, provided);
   t.match(await told.done, { state: 'succeeded', result: { payload: JSON.stringify(provided) } });
-  const value = { input: { x: 1 }, taskId: 't1', epoch: 1, attempt: 1, aborted: false };
+  const value = { input: { x: 1 }, taskId: 't2', epoch: 2, attempt: 1, aborted: false };
   t.match(await run('tell'), {
     state: 'succeeded',
     result: { payload: JSON.stringify(value), output: 'grüße\n' },
@@ -78,7 +85,7 @@ t.test('a handler gets the same input and context in a thread as in the main thr
 
 t.test('a faulty handler ends only its own attempt', async (t) => {
   const { start, run } = open(t, 2);
-  const beside = start('holds');
+  const beside = await start('holds');
   for (const [name, error] of [
     ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.js/s],
     ['microtask', /^Error: out of place/],
@@ -113,8 +120,8 @@ t.test(
   'the thread of a handler that does not stop is terminated after the grace period',
   async (t) => {
     const { start, run } = open(t, 2);
-    const beside = start('holds');
-    const blocks = start('block', { timeout: 50 });
+    const beside = await start('holds');
+    const blocks = await start('block', { timeout: 50 });
     blocks.stop('timeout', 50);
     t.match(await blocks.done, {
       state: 'timedOut',
@@ -127,26 +134,24 @@ t.test(
 );
 
 t.test('attempts wait when all threads are busy', async (t) => {
-  const { start } = open(t, 1);
-  const first = start('holds');
-  const second = start('tell');
-  const third = start('tell');
-  third.stop('cancelled', 0);
-  t.match(await third.done, { state: 'cancelled', result: { error: /before a thread was free/ } });
-  const fourth = start('tell', { timeout: 50 });
-  fourth.stop('timeout', 0);
-  t.match(
-    await fourth.done,
-    {
-      state: 'released',
-      rejected: true,
-      result: { error: /no thread was free within its timeout of 50 ms/ },
-    },
-    'the attempt does not count',
-  );
+  const { executor, start, run } = open(t, 1);
+  const first = await start('holds');
+  let hasStarted = false;
+  const second = start('tell').finally(() => {
+    hasStarted = true;
+  });
+  const third = executor.reserve(assignment(99));
+  third.release();
+  await settle();
+  t.notOk(hasStarted);
   first.stop('timeout', 60_000);
   t.match(await first.done, { state: 'timedOut' });
-  t.match(await second.done, { state: 'succeeded' });
+  t.match(await (await second).done, { state: 'succeeded' });
+  t.match(
+    await run('tell'),
+    { state: 'succeeded' },
+    'a reservation that was given up holds nothing',
+  );
 });
 
 t.test('an invalid module and invalid options are rejected', async (t) => {
@@ -170,17 +175,13 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
 });
 
 t.test('data as progress and the delay of a failure leave a thread, but no secret', async (t) => {
-  const { executor, start, progress } = open(t, 1);
+  const { start, run, progress } = open(t, 1);
   const about = { submittedAt: 7, queue: 'q', group: 'g', labels: { team: 'red' } };
-  t.match(await start('busy', about).done, {
+  t.match(await run('busy', about), {
     state: 'failed',
     postpone: { delay: 1000, queue: false, group: true },
   });
-  const leaking = executor.start(
-    { ...assignment(99), run: handler('busy') },
-    { progress: (...told) => progress.push(told), output: new AttemptOutput() },
-    { devices: {}, secrets: { TOKEN: 'hunter2-hunter2' } },
-  );
+  const leaking = await start('busy', {}, { devices: {}, secrets: { TOKEN: 'hunter2-hunter2' } });
   t.match(await leaking.done, { result: { error: /contains the secret TOKEN/ } });
   t.same(progress, [[null, null, { ...about, secrets: {} }]]);
 });

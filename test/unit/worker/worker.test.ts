@@ -321,6 +321,26 @@ t.test('when a response is lost, the result is sent again and counts once', asyn
   t.equal(last.held.length, 1, 'an attempt with an unanswered result counts as held');
 });
 
+t.test('a start that keeps waiting says why, after 5 s and then every 30 s', async (t) => {
+  const { clock, cluster, worker, logged } = await setUp(t);
+  cluster.intercept = ({ name }) =>
+    name === 'registerNode' ? refusal('nodeConflict', 'the name is in use', 1000) : null;
+  const starting = worker.start();
+  const warnings = () =>
+    logged.filter((line) => /^warn: .*cannot register.*name is in use/.test(line));
+  for (const [ms, count] of [
+    [4000, 0],
+    [6000, 1],
+    [35_000, 2],
+  ] as const) {
+    await clock.advance(ms);
+    t.equal(warnings().length, count);
+  }
+  cluster.intercept = () => null;
+  await clock.advance(5000);
+  await starting;
+});
+
 t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   const { clock, cluster, gates, worker } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));

@@ -1,5 +1,13 @@
 import type { WorkerCredential } from '../../../model/access.js';
-import type { ClaimRejection } from '../../../cluster/commands/node-owners.js';
+import {
+  type ClaimRejection,
+  checkClaim,
+  findOwningAgent,
+} from '../../../cluster/commands/node-owners.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { nodeId as toNodeId, parseWorkerId } from '../../../model/ids.js';
+import { hasRule } from '../../../model/versions.js';
+import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './client-certificate.js';
@@ -12,20 +20,77 @@ export function toWorkerCredential(caller: Caller | null | undefined): WorkerCre
     : { tokenId: caller.token, key: caller.key ?? null };
 }
 
+/** The name of the agent whose token the caller uses, or undefined. */
+const findCallingAgent = (state: ClusterState, caller: Caller | null | undefined) =>
+  state.access.tokens.get(caller?.token ?? '')?.manager;
+
+/**
+ * The credential with which a registration claims its node's name, or null if it claims nothing.
+ * Without TLS an agent registers as an admin, who needs no claim. It makes one anyway, because
+ * otherwise any worker could take its node while it is down, and its volumes would be missing.
+ */
+export function toClaim(
+  state: ClusterState,
+  body: RegisterBody,
+  caller: Caller | null | undefined,
+): WorkerCredential | null {
+  const credential = toWorkerCredential(caller);
+  if (credential !== null || caller == null) return credential;
+  if (body.agent !== true || findCallingAgent(state, caller) === undefined) return null;
+  const claim = { tokenId: caller.token, key: null };
+  if (hasRule(state, 'agentsOwnTheirNodes')) return { ...claim, isAgent: true };
+  return checkClaim(state, toNodeId(body.id), claim, state.nowMs) === null ? claim : null;
+}
+
+/**
+ * Throws if a worker that starts wants the node of an agent. This covers the workers that a claim
+ * does not stop: those with an admin token, and those that have borrowed the agent's own token.
+ */
+export function refuseAgentNode(
+  state: ClusterState,
+  body: RegisterBody,
+  caller: Caller | null | undefined,
+): void {
+  const nodeId = toNodeId(body.id);
+  const servedBy = parseWorkerId(state.nodes.get(nodeId)?.incarnation ?? '');
+  if (
+    body.session !== undefined ||
+    (servedBy !== null && servedBy === parseWorkerId(body.incarnation))
+  )
+    return;
+  const callingAgent = findCallingAgent(state, caller);
+  if (toWorkerCredential(caller) === null) {
+    const agent = findOwningAgent(state, nodeId);
+    if (agent !== undefined && (agent !== callingAgent || body.agent === false))
+      throw agentNodeError(nodeId, agent);
+  }
+  // With TLS, the owner's token does not show whether the agent or a borrower has the name. A
+  // borrower that has volumes keeps the name under which the cluster knows them.
+  else if (body.agent === false && callingAgent === nodeId && !body.volumes?.length)
+    throw agentNodeError(nodeId, callingAgent);
+}
+
+const agentNodeError = (nodeId: string, agent: string): QuorateError =>
+  new QuorateError(
+    'nodeConflict',
+    `node ${nodeId} belongs to the agent ${agent}, even while that agent is down: give this worker another name`,
+  );
+
 /** The error for a rejected node claim. Has `retryAfterMs` if the name may become free soon. */
 export function ownershipError(replica: Replica, outcome: ClaimRejection): QuorateError {
   if (outcome.code === 'credentialRevoked') return certificateRevoked(outcome.nodeId);
   const { nodeId, reason } = outcome;
+  const agent = findOwningAgent(replica.state, nodeId);
+  if (reason === 'otherToken' && agent !== undefined) return agentNodeError(nodeId, agent);
   if (reason === 'otherToken')
     return new QuorateError(
       'nodeConflict',
       `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
     );
-  // If the name has no owner, the connected worker has just been revoked, and is no conflict.
-  if (
-    replica.state.access.nodeOwners.has(nodeId) &&
-    replica.leadership?.watches.get(nodeId) !== undefined
-  )
+  // If the name has no owner and needs one, the connected worker has just been revoked, and is no
+  // conflict.
+  const watch = replica.leadership?.watches.get(nodeId);
+  if (watch !== undefined && (watch.isOfAdmin || replica.state.access.nodeOwners.has(nodeId)))
     return new QuorateError(
       'nodeConflict',
       `another connected worker serves node ${nodeId}: use another name`,

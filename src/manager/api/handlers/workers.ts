@@ -33,7 +33,12 @@ import { implement } from '../api.js';
 import { signTimeline } from '../../keys/timeline-proof.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { checkWorkerCluster } from './check-cluster.js';
-import { toWorkerCredential, ownershipError } from '../access/node-owners.js';
+import {
+  ownershipError,
+  refuseAgentNode,
+  toClaim,
+  toWorkerCredential,
+} from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { unexpected, requireSuccess } from './outcomes.js';
 import { getClusterRef, requireLeadership, requireNode } from './reads.js';
@@ -97,7 +102,8 @@ export function workerHandlers(options: HandlersOptions) {
         `node ${body.id}`,
         'declare fewer handlers, devices or mounts',
       );
-      const credential = toWorkerCredential(caller);
+      refuseAgentNode(replica.state, body, caller);
+      const credential = toClaim(replica.state, body, caller);
       const outageAt = replica.leadership?.time.outageAt ?? null;
       const command: Command = {
         type: 'registerNode',
@@ -289,6 +295,7 @@ export function workerHandlers(options: HandlersOptions) {
         );
       const node = requireSession(replica, params.id, query.session, context.caller);
       const watch = leadership.watch(node.id, node.session);
+      watch.isOfAdmin = toWorkerCredential(context.caller) === null;
       if (context.signal.aborted) watch.close();
       else context.signal.addEventListener('abort', () => watch.close(), { once: true });
       return watch;

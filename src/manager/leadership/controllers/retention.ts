@@ -19,6 +19,7 @@ import {
   MAX_PURGED_TASKS,
   selectPurge,
 } from '../../../cluster/queries/retention.js';
+import { isLeftByInstance } from '../../../cluster/queries/instance-nodes.js';
 import { toSchedulingQueue } from '../../../model/queue.js';
 
 /** The pause after a pass that found little to delete. */
@@ -98,16 +99,22 @@ export function taskRetentionController({ host, startedAt }: ControllerContext):
 /** The number of nodes that one call checks. */
 const MAX_NODES_PER_TICK = 1000;
 
-/** Removes nodes lost for too long. PERF: one scan per IDLE_INTERVAL_MS, spread over ticks. */
+/**
+ * Removes the nodes that have been lost for too long, and those that an ended instance has left
+ * behind. PERF: one scan per IDLE_INTERVAL_MS, spread over ticks.
+ */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
+  const lookup: RecordLookup = (key) => host.storage.getState(key);
   let nextAt: MonotonicTime = 0;
   let cursor: Iterator<NodeEntry> | null = null;
   return {
-    *reconcile({ nodes, clockSegments, services }, now) {
+    *reconcile(state, now) {
+      const { nodes, clockSegments, services } = state;
       // Not while many nodes are silent: operators need the list then, and the cause is probably
       // the network near this manager.
       if (liveness.inOutageGrace || now.monotonic < nextAt) return;
       const due: NodeEntry[] = [];
+      const left: NodeEntry[] = [];
       cursor ??= nodes.values();
       for (let checked = 0; checked < MAX_NODES_PER_TICK; checked++) {
         const { value: node, done } = cursor.next();
@@ -116,23 +123,27 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           nextAt = now.monotonic + IDLE_INTERVAL_MS;
           break;
         }
+        if (node.state !== 'lost') continue;
+        const lostAt = node.updatedAt + downtimeSince(clockSegments, node.updatedAt);
         if (
-          node.state === 'lost' &&
-          node.updatedAt +
-            downtimeSince(clockSegments, node.updatedAt) +
-            host.config.limits.lostNodeRetentionMs <=
-            now.cluster &&
+          lostAt + host.config.limits.lostNodeRetentionMs <= now.cluster &&
           !hasReplica(services, node)
         )
           due.push(node);
+        else if (isLeftByInstance(state, node, lookup)) left.push(node);
       }
-      if (due.length === 0) return;
-      host.logger.log('info', 'removing nodes that have been lost for too long', {
-        nodes: due.length,
-        first: due[0]?.id,
-      });
+      const report = (message: string, { length, 0: first }: NodeEntry[]): void => {
+        if (length > 0) host.logger.log('info', message, { nodes: length, first: first?.id });
+      };
+      report('removing nodes that have been lost for too long', due);
+      report('removing the nodes of instances that have ended', left);
+      if (due.length + left.length === 0) return;
       yield {
-        commands: due.map(({ id, session }) => ({ type: 'removeNode', nodeId: id, session })),
+        commands: [...due, ...left].map(({ id, session }) => ({
+          type: 'removeNode',
+          nodeId: id,
+          session,
+        })),
       };
     },
   };

@@ -36,6 +36,8 @@ const requests = new Map<number, (response: { value?: unknown; error?: string })
 let lastRequest = 0;
 /** The announced length of the running attempt's history, and who is told of it. */
 let watched: { length: number; listener?: (length: number) => void } = { length: 0 };
+/** Whether the worker has begun to close, and who is told of it. */
+const closing: { hasBegun: boolean; listener?: (() => void) | undefined } = { hasBegun: false };
 
 /** Code that outlives its attempt must not call the hooks of the next one. */
 const forwardHook =
@@ -64,6 +66,11 @@ const forwardHistory = (owner: Assignment): HistoryPort => ({
     watched.listener = listener;
     listener(watched.length);
   },
+  watchClosing(listener) {
+    if (owner !== assignment) return;
+    closing.listener = listener;
+    if (closing.hasBegun) listener();
+  },
 });
 
 async function serve(): Promise<void> {
@@ -89,6 +96,11 @@ async function serve(): Promise<void> {
       watched.listener?.(command.length);
       return;
     }
+    if (command.type === 'workerClosing') {
+      closing.hasBegun = true;
+      closing.listener?.();
+      return;
+    }
     assignment = command.assignment;
     watched = { length: 0 };
     const hooks: ExecutorHooks = {
@@ -101,6 +113,7 @@ async function serve(): Promise<void> {
     running = executor.start(assignment, hooks, command.resources);
     void running.done.then((outcome) => {
       assignment = running = null;
+      closing.listener = undefined;
       emit({ type: 'end', end: outcome });
     });
   });

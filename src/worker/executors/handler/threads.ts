@@ -10,6 +10,9 @@ import {
   type ExecutionOutcome,
   createOutcome,
   type Executor,
+  failure,
+  finishedAttempt,
+  type Reservation,
   type ExecutorHooks,
   type HistoryPort,
   type RunningAttempt,
@@ -30,6 +33,7 @@ export type ThreadCommand =
     }
   | { readonly type: 'stop'; readonly reason: StopReason; readonly isWorkerClosing: boolean }
   | { readonly type: 'historyGrown'; readonly length: number }
+  | { readonly type: 'workerClosing' }
   /** The response to a `call`: a value, or the message of an error. */
   | {
       readonly type: 'response';
@@ -38,7 +42,7 @@ export type ThreadCommand =
       readonly error?: string;
     };
 /** The hook, and the methods of the history, that have a response. */
-export type CalledHook = 'readResults' | Exclude<keyof HistoryPort, 'watch'>;
+export type CalledHook = 'readResults' | Exclude<keyof HistoryPort, 'watch' | 'watchClosing'>;
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
@@ -63,90 +67,216 @@ export type ThreadEvent =
 export interface HandlerThreads extends Executor {
   /** The module's handlers. Rejects if it cannot be loaded. */
   readonly handlers: Promise<HandlerInfo>;
+  reserve(assignment: Assignment): Reservation;
   /** Ends the threads that run nothing. Later attempts start new ones. */
   endIdle(): void;
   close(): void;
 }
 
-/**
- * Runs the handlers of a module in up to `threads` threads, each with one attempt at a time. So a
- * crash of a thread is the fault of one attempt, and an attempt that does not stop can be ended
- * with its thread. Further attempts wait for a free thread.
- */
-export function createHandlerThreads(options: {
+/** The pause before another thread is tried, if one could not load the module and others have. */
+const RELOAD_PAUSE_MS = 5000;
+/** A further thread may load for ten times as long as the first thread did, and at least this long. */
+const MIN_LOAD_LIMIT_MS = 60_000;
+const LOAD_LIMIT_FACTOR = 10;
+
+interface ThreadOptions {
   readonly module: URL;
   readonly threads: number;
   readonly clock: Clock;
   readonly logger: Logger;
-}): HandlerThreads {
-  const { module, clock, logger } = options;
-  const all = new Set<HandlerThread>();
-  const waiting: ThreadAttempt[] = [];
-  let closed = false;
+}
 
-  const open = (): HandlerThread => {
+/** Gets a thread that is ready, or the error that keeps every thread from loading the module. */
+type Grant = (thread: HandlerThread | Error) => void;
+
+/**
+ * Runs the handlers of a module in up to `threads` threads, each with one attempt at a time. So a
+ * crash of a thread is the fault of one attempt, and an attempt that does not stop can be ended
+ * with its thread. An attempt begins only when it has reserved a thread that has loaded the module,
+ * so the loading takes nothing from its timeout.
+ */
+export const createHandlerThreads = (options: ThreadOptions): HandlerThreads =>
+  new ThreadPool(options);
+
+class ThreadPool implements HandlerThreads {
+  readonly handlers: Promise<HandlerInfo>;
+  readonly #options: ThreadOptions;
+  readonly #threads = new Set<HandlerThread>();
+  /** The reservations that have no thread yet, oldest first. */
+  readonly #waiting = new Set<Grant>();
+  /** null until the first thread is ready, which may take as long as it needs. */
+  #loadLimitMs: number | null = null;
+  #reloadPause: Timer | null = null;
+  #isClosed = false;
+
+  constructor(options: ThreadOptions) {
+    this.#options = options;
+    this.handlers = this.#open().handlers;
+  }
+
+  readonly start = () => finishedAttempt(failure('an attempt in a thread needs a reservation'));
+
+  reserve({ timeout }: Assignment): Reservation {
+    const { clock, logger } = this.#options;
+    let granted: HandlerThread | Error | null = null;
+    let timer: Timer | null = null;
+    let resolve!: (refusal: string | null) => void;
+    const ready = new Promise<string | null>((settle) => {
+      resolve = settle;
+    });
+    const stopWaiting = (): void => {
+      this.#waiting.delete(grant);
+      timer?.cancel();
+    };
+    const grant: Grant = (thread) => {
+      stopWaiting();
+      granted = thread;
+      if (thread instanceof HandlerThread) thread.isReserved = true;
+      resolve(null);
+    };
+    // While other attempts keep all threads busy, another worker may be able to run this one.
+    const limitWait = (): void => {
+      timer = clock.after(timeout, () => {
+        if (this.#count('ready') < this.#threads.size) return limitWait();
+        stopWaiting();
+        resolve(`no thread was free within its timeout of ${timeout} ms`);
+      });
+    };
+    this.#waiting.add(grant);
+    this.#reconcile();
+    if (timeout > 0 && granted === null) limitWait();
+    return {
+      ready,
+      start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) => {
+        if (granted instanceof Error)
+          return finishedAttempt(failure(`the handler module ${granted.message}`));
+        if (granted?.phase !== 'ready') {
+          const error = 'its thread ended before the attempt began';
+          return finishedAttempt(asUnstarted(createOutcome('released', { error })));
+        }
+        const attempt = new ThreadAttempt(granted, assignment, hooks, clock, logger);
+        granted.run(attempt, resources);
+        return attempt;
+      },
+      release: () => {
+        stopWaiting();
+        if (granted instanceof HandlerThread) granted.isReserved = false;
+        granted = null;
+        this.#reconcile();
+      },
+    };
+  }
+
+  endIdle(): void {
+    if (this.#waiting.size > 0) return;
+    for (const thread of this.#threads) if (!thread.isReserved) thread.end();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#reloadPause?.cancel();
+    for (const thread of this.#threads) thread.end();
+  }
+
+  #count(phase: HandlerThread['phase']): number {
+    return [...this.#threads].filter((thread) => thread.phase === phase).length;
+  }
+
+  /** Hands out the free threads, and starts a thread for each reservation that is left. */
+  #reconcile(): void {
+    if (this.#isClosed) return;
+    for (const thread of this.#threads) {
+      const [oldest] = this.#waiting;
+      if (oldest === undefined) return;
+      if (thread.phase === 'ready' && !thread.isReserved) oldest(thread);
+    }
+    if (this.#reloadPause !== null && this.#count('ready') > 0) return;
+    while (
+      this.#threads.size < this.#options.threads &&
+      this.#count('loading') < this.#waiting.size
+    )
+      this.#open();
+  }
+
+  #open(): HandlerThread {
+    const { module, clock, logger } = this.#options;
+    const openedAt = clock.nowMs();
+    const limitMs = this.#loadLimitMs;
+    // No timeout of a task covers the loading, so an import that hangs would hold its tasks for ever.
+    const limit =
+      limitMs === null
+        ? null
+        : clock.after(limitMs, () => thread.giveUp(`could not be loaded within ${limitMs} ms`));
     const thread = new HandlerThread(module, logger, {
-      free: () => startWaiting(),
-      gone: () => {
-        all.delete(thread);
-        startWaiting();
+      onReady: () => {
+        limit?.cancel();
+        const neededMs = Math.ceil(clock.nowMs() - openedAt);
+        this.#loadLimitMs ??= Math.max(MIN_LOAD_LIMIT_MS, LOAD_LIMIT_FACTOR * neededMs);
+        this.#reconcile();
+      },
+      onExit: (loadError) => {
+        limit?.cancel();
+        this.#threads.delete(thread);
+        if (loadError !== null && !this.#isClosed) this.#onLoadFailed(loadError);
+        this.#reconcile();
       },
     });
-    all.add(thread);
+    this.#threads.add(thread);
     return thread;
-  };
-  const startWaiting = (): void => {
-    while (!closed && waiting.length > 0) {
-      const thread =
-        [...all].find((item) => item.isFree) ?? (all.size < options.threads ? open() : null);
-      if (thread === null) return;
-      thread.run(waiting.shift() as ThreadAttempt);
-    }
-  };
+  }
 
-  const first = open();
-  return {
-    handlers: first.handlers,
-    start(assignment, hooks, resources = NO_ATTEMPT_RESOURCES) {
-      const attempt = new ThreadAttempt(assignment, hooks, resources, clock, logger, () => {
-        const index = waiting.indexOf(attempt);
-        if (index >= 0) waiting.splice(index, 1);
+  /** Fails one waiting attempt, unless a thread that has the module can still run it. */
+  #onLoadFailed(error: Error): void {
+    const { module, clock, logger } = this.#options;
+    if (this.#count('ready') === 0) {
+      const [oldest] = this.#waiting;
+      oldest?.(error);
+    } else if (this.#reloadPause === null) {
+      logger.log(
+        'warn',
+        'a further thread could not load the handler module: tasks wait for the other threads',
+        { module: module.href, error: error.message },
+      );
+      this.#reloadPause = clock.after(RELOAD_PAUSE_MS, () => {
+        this.#reloadPause = null;
+        this.#reconcile();
       });
-      waiting.push(attempt);
-      startWaiting();
-      return attempt;
-    },
-    endIdle() {
-      for (const thread of all) if (thread.isFree) thread.end();
-    },
-    close() {
-      closed = true;
-      for (const thread of all) thread.end();
-    },
-  };
+    }
+  }
+}
+
+interface ThreadListener {
+  onReady(): void;
+  /** `loadError` is set if the thread has failed before it had loaded the module. */
+  onExit(loadError: Error | null): void;
 }
 
 class HandlerThread {
   readonly handlers: Promise<HandlerInfo>;
+  phase: 'loading' | 'ready' | 'ending' = 'loading';
+  /** An attempt has this thread, from before its start until after its end. */
+  isReserved = false;
   readonly #thread: Thread;
-  readonly #pool: { readonly free: () => void; readonly gone: () => void };
   #attempt: ThreadAttempt | null = null;
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
-  #terminating = false;
   /** This hook is called after the end of an attempt. */
   #resume: ExecutorHooks['resume'];
 
-  constructor(module: URL, logger: Logger, pool: { free(): void; gone(): void }) {
-    this.#pool = pool;
+  constructor(module: URL, logger: Logger, pool: ThreadListener) {
     this.#thread = startThread('executors/handler/handler-thread.js', {
       workerData: module.href,
       name: 'quorate-handlers',
     });
     this.handlers = new Promise((resolve, reject) => {
+      let hasLoaded = false;
       this.#thread.on('message', (event: ThreadEvent) => {
         switch (event.type) {
           case 'ready':
+            if (this.phase !== 'loading') return;
+            this.phase = 'ready';
+            hasLoaded = true;
             resolve(event.handlers);
+            pool.onReady();
             return;
           case 'progress':
             this.#attempt?.hooks.progress(...event.values);
@@ -179,31 +309,37 @@ class HandlerThread {
       this.#thread.on('exit', (code) => {
         const reason =
           this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
+        const wasUnneeded = this.phase === 'ending' && this.#broken === null;
+        this.phase = 'ending';
         reject(new Error(reason));
+        const loadError = this.#broken?.error ?? `could not be loaded: ${reason}`;
         this.#attempt?.onThreadExit(
           { error: reason, errors: this.#broken?.errors ?? [] },
           this.#broken === null || this.#broken.epoch === this.#attempt.assignment.epoch,
         );
         this.#attempt = null;
-        pool.gone();
+        pool.onExit(hasLoaded || wasUnneeded ? null : new Error(loadError));
       });
     });
     // Only the promise of the first thread is used.
     this.handlers.catch(() => {});
   }
 
-  get isFree(): boolean {
-    return this.#attempt === null && !this.#terminating;
-  }
-
-  run(attempt: ThreadAttempt): void {
+  run(attempt: ThreadAttempt, resources: AttemptResources): void {
     this.#attempt = attempt;
     this.#resume = attempt.hooks.resume;
-    attempt.thread = this;
-    this.send({ type: 'start', assignment: attempt.assignment, resources: attempt.resources });
-    attempt.hooks.openHistory?.().watch((length) => {
+    this.send({ type: 'start', assignment: attempt.assignment, resources });
+    const history = attempt.hooks.openHistory?.();
+    history?.watch((length) => {
       if (length > 0 && this.#attempt === attempt) this.send({ type: 'historyGrown', length });
     });
+    history?.watchClosing(() => this.send({ type: 'workerClosing' }));
+  }
+
+  /** Ends a thread that is still loading the module. */
+  giveUp(error: string): void {
+    this.#broken ??= { type: 'broken', error, errors: [], epoch: null };
+    this.end();
   }
 
   send(command: ThreadCommand): void {
@@ -211,7 +347,7 @@ class HandlerThread {
   }
 
   end(): void {
-    this.#terminating = true;
+    this.phase = 'ending';
     void this.#thread.terminate();
   }
 
@@ -232,39 +368,33 @@ class HandlerThread {
     if (attempt === null || this.#broken !== null) return;
     this.#attempt = null;
     attempt.end(outcome);
-    this.#pool.free();
   }
 }
 
 class ThreadAttempt implements RunningAttempt {
   readonly assignment: Assignment;
   readonly hooks: ExecutorHooks;
-  readonly resources: AttemptResources;
   readonly done: Promise<ExecutionOutcome>;
-  thread: HandlerThread | null = null;
+  readonly #thread: HandlerThread;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #dequeue: () => void;
   #resolve!: (outcome: ExecutionOutcome) => void;
   #finished = false;
   #stopReason: StopReason | null = null;
   #timer: Timer | null = null;
 
-  /** `dequeue` removes the attempt from the queue for a thread. */
   constructor(
+    thread: HandlerThread,
     assignment: Assignment,
     hooks: ExecutorHooks,
-    resources: AttemptResources,
     clock: Clock,
     logger: Logger,
-    dequeue: () => void,
   ) {
+    this.#thread = thread;
     this.assignment = assignment;
     this.hooks = hooks;
-    this.resources = resources;
     this.#clock = clock;
     this.#logger = logger;
-    this.#dequeue = dequeue;
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -272,19 +402,8 @@ class ThreadAttempt implements RunningAttempt {
 
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     if (this.#finished) return;
-    const { thread } = this;
-    const { taskId, epoch, timeout } = this.assignment;
-    if (thread === null) {
-      this.#dequeue();
-      // The attempt has not run, so the task must not lose an attempt.
-      const error = `no thread was free within its timeout of ${timeout} ms`;
-      const outcome =
-        reason === 'timeout'
-          ? createOutcome('released', { error })
-          : stoppedOutcome(reason, timeout, {}, ' before a thread was free');
-      this.end(asUnstarted(outcome));
-      return;
-    }
+    const thread = this.#thread;
+    const { taskId, epoch } = this.assignment;
     if (this.#stopReason === null) {
       this.#stopReason = reason;
       thread.send({ type: 'stop', reason, isWorkerClosing });

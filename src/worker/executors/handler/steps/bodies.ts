@@ -50,6 +50,7 @@ export class Bodies {
   #requestedBegin = -1;
   /** Whether a step has used a part of the current timeout, and has finished. */
   #hasFinishedStep = false;
+  #isWorkerClosing = false;
 
   constructor(host: StepsHost, replay: Replay, mask: SecretMask, run: Run) {
     this.#host = host;
@@ -57,6 +58,9 @@ export class Bodies {
     this.#mask = mask;
     this.#run = run;
     this.backoffs = new Backoffs(host, replay, run.onChange);
+    host.port.watchClosing(() => {
+      this.#isWorkerClosing = true;
+    });
   }
 
   get isRunning(): boolean {
@@ -66,6 +70,21 @@ export class Bodies {
   /** Whether no body runs, and a step waits to be retried in this run. */
   get isInBackoff(): boolean {
     return !this.isRunning && this.backoffs.keepsSlot;
+  }
+
+  /** Whether a step is due whose last retry is left to another worker. */
+  get leavesRetry(): boolean {
+    return this.#isWorkerClosing && [...this.due].some((call) => this.#isLeftToOthers(call));
+  }
+
+  /**
+   * What a step needs may be shutting down together with its worker, such as a proxy in the same
+   * pod. The last retry would then fail the step for good, although another worker could finish it.
+   */
+  #isLeftToOthers(call: Call): boolean {
+    if (!this.#isWorkerClosing || this.#replay.timedOut.has(call.name)) return false;
+    const { attempt, policy } = this.#getTry(call);
+    return attempt > 1 && attempt >= policy.maxAttempts;
   }
 
   #hasBegun({ step, isCancellable }: Call): boolean {
@@ -112,7 +131,7 @@ export class Bodies {
     for (const call of this.due) {
       const step = call.step as Step;
       if (this.#run.isEnding()) return;
-      if (isCancelDelayed && call.isCancellable) continue;
+      if ((isCancelDelayed && call.isCancellable) || this.#isLeftToOthers(call)) continue;
       if (!this.#hasBegun(call)) {
         if (this.#requestedBegin >= step.beginsAt) continue;
         this.#requestedBegin = step.beginsAt;

@@ -30,6 +30,8 @@
  * - A run ends exactly once, and only when no body runs and no write is under way.
  * - When a run has ended, its open steps reject, so that the locks around them are released
  *   (unanswered.ts). On a worker that is closing they stay open, and nothing is thrown.
+ * - A worker that is closing does not start the last retry of a step. As soon as no other body
+ *   runs, the run stops itself, and the task continues on another worker.
  *
  * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md.
  */
@@ -363,7 +365,9 @@ export class Steps {
    */
   #suspendIfFree(reason: StopReason): boolean {
     const suspend = () => void this.#host.port.suspendAfterStop().catch(() => {});
-    if (stoppedState(reason) === 'released' && this.#bodies.isInBackoff) suspend();
+    const { isInBackoff, isRunning, leavesRetry } = this.#bodies;
+    if (stoppedState(reason) === 'released' && (isInBackoff || (leavesRetry && !isRunning)))
+      suspend();
     const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
     if (steps === null) return false;
     const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
@@ -640,6 +644,11 @@ export class Steps {
       this.#bodies.start(isCancelDelayed);
     }
     const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
+    if (end?.type === 'suspended' && this.#bodies.leavesRetry) {
+      // The task need not wait for the end of the drain before it continues on another worker.
+      this.stop('shutdown');
+      return;
+    }
     if (end?.type === 'suspended' && this.#bodies.isInBackoff) {
       this.#bodies.backoffs.rest(this.#sync.length);
       return;
@@ -662,7 +671,8 @@ export class Steps {
         if (this.#phase.name === 'suspending') this.#phase.end('suspended');
       });
     this.#host.onEnd(end);
-    if (!this.#host.isWorkerClosing()) this.#unanswered.reject(steps, describeEnd(end));
+    if (!this.#host.isWorkerClosing() && !this.#bodies.leavesRetry)
+      this.#unanswered.reject(steps, describeEnd(end));
   }
 
   /** Whether the next answer would overtake that of a stored call which this run has not made yet. */

@@ -7,7 +7,6 @@
  */
 import { randomBytes } from 'node:crypto';
 import { subscribe } from 'node:diagnostics_channel';
-import { readFileSync, writeFileSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -17,9 +16,9 @@ import { QuorateClient, Worker } from '../src/index.js';
 import { withSystemCa } from '../src/protocol/token.js';
 import { silentLogger } from '../src/shared/logger.js';
 import { LocalCluster } from '../test/local-cluster.js';
-import { packageRoot } from '../test/package-root.js';
 import { longPasses } from './support/long-passes.js';
-import { end, freePorts, Remote, start, temporary, waitFor } from './support/processes.js';
+import { startNginx } from './support/nginx.js';
+import { end, freePorts, Remote, temporary, waitFor } from './support/processes.js';
 import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
@@ -39,20 +38,6 @@ const [port, ...upstreams] = await freePorts(4);
 const address = `http://127.0.0.1:${port}`;
 const support = (name: string): string => join(import.meta.dirname, 'support', name);
 
-function startNginx() {
-  const guide = readFileSync(join(packageRoot(), 'docs/operations/hosting.md'), 'utf8');
-  const block = (/# nginx\.conf[^`]+/.exec(guide)?.[0] ?? '')
-    .replace('443 ssl', `127.0.0.1:${port}`)
-    .replace(/ssl_.*/g, '')
-    .replace(/10\.0\.0\.(\d):8080/g, (_, id) => `127.0.0.1:${upstreams[id - 1]}`);
-  writeFileSync(
-    join(directory, 'nginx.conf'),
-    `daemon off; master_process off; pid pid; events { worker_connections 768; }
-    http { access_log off; client_body_temp_path body; proxy_temp_path proxy; ${block} }`,
-  );
-  return start('nginx', ['-p', directory, '-c', 'nginx.conf', '-e', 'stderr']);
-}
-
 const sockets: Socket[] = [];
 subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket));
 const countConnections = (): number =>
@@ -67,7 +52,7 @@ const cluster = await LocalCluster.start({
   env: { LONG_PASSES: passes },
 });
 const admin = cluster.client;
-const nginx = startNginx();
+const nginx = startNginx(directory, port as number, upstreams);
 const strangers = new Remote<object, number>(process.execPath, [support('strangers.js')]);
 const createToken = async (role: 'submit' | 'worker') =>
   (await admin.tokens.create({ name: `bench-${role}`, role })).token;

@@ -68,7 +68,7 @@ class QuorateError(Exception):
     retry_after: float | None = None
     """After how many seconds the same call may succeed."""
     task_id: str | None = None
-    """After a failed submit: the id under which it can be repeated."""
+    """After a failed submit, run or wait: the id of the task, under which a submit can be repeated."""
     _is_final = False
 
     def __init__(self, *args: object, code: str | None = None) -> None:

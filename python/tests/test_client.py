@@ -6,11 +6,13 @@ import threading
 import unittest
 from datetime import datetime, timedelta, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 
 from quorate.client import QuorateClient, QuorateError, task_request
 
 ACCEPTED = 200, {"id": "t", "existing": False}
 LOST = None
+HUNG = "no response until the client closes the connection"
 FINISHED = {"id": "t", "state": "succeeded", "result": {"value": 7}}
 
 
@@ -31,7 +33,9 @@ class ClientTests(unittest.TestCase):
                         json.loads(self.rfile.read(int(self.headers["content-length"] or 0)) or "0")
                     )
                     response = responses[min(len(bodies), len(responses)) - 1]
-                if response is not LOST:
+                if response is HUNG:
+                    self.rfile.read()
+                elif response is not LOST:
                     self.send_response_only(response[0])
                     self.end_headers()
                     self.wfile.write(json.dumps(response[1]).encode())
@@ -90,6 +94,37 @@ class ClientTests(unittest.TestCase):
         for first in problem(404, "routeNotFound"), refused:
             address, _ = self.serve(first, (200, {"id": "t", "state": "running"}), (200, FINISHED))
             self.assertEqual(QuorateClient(address, "").wait("t", 60).value, 7)
+
+    @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
+    @mock.patch("quorate.client._waits._MAX_READ_SECONDS", 0.01)
+    def test_a_run_outlasts_an_outage(self):
+        outage = [problem(503, "noLeader")] * 8
+        for first, last in [
+            ([], (200, {"set": "s", "results": [{"key": 0, "task": FINISHED}]})),
+            ([problem(404, "routeNotFound")], (200, FINISHED)),
+            ([], problem(401, "tokenInvalid")),
+        ]:
+            client = QuorateClient(self.serve(ACCEPTED, *first, *outage, last)[0], "")
+            client.submit("a")
+            client._session.managers._timeout = 0.1
+            try:
+                self.assertEqual(client.wait("t", 60).value, 7)
+            except QuorateError as error:
+                self.assertEqual([last[0], error.code, error.task_id], [401, "tokenInvalid", "t"])
+
+    @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
+    def test_a_wait_fails_if_the_cluster_was_never_reached(self):
+        with self.assertRaises(QuorateError) as caught:
+            QuorateClient("127.0.0.1:1", "", request_timeout=0.01).wait("t", 60)
+        self.assertEqual([caught.exception.code, caught.exception.task_id], ["noLeader", "t"])
+
+    @mock.patch("quorate.client._managers._FIRST_TRY_SECONDS", 600)
+    def test_a_silent_request_of_the_waits_is_copied(self):
+        created, finished = (
+            (200, {"set": "s", "results": each}) for each in ([], [{"key": 0, "task": FINISHED}])
+        )
+        address, _ = self.serve(HUNG, created, HUNG, finished)
+        self.assertEqual(QuorateClient(address, "", request_timeout=600).wait("t", 60).value, 7)
 
     def test_options_are_converted_and_data_is_not(self):
         request = task_request(

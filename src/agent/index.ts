@@ -67,6 +67,8 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
         ? {}
         : { handlers: handlers as HandlerMap }),
     });
+    // Without this, a wait would take a manager that has ended for an outage, and never return.
+    void agent.running.exited.then(() => client.close());
     let isClosed = false;
     return {
       client,

@@ -14,7 +14,7 @@ import type {
 } from '../protocol/schemas/tasks.js';
 import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
 import { checkOptions } from './check-options.js';
-import { TasksRejectedError, toErrorCode, toRejectedResult } from './errors.js';
+import { TasksRejectedError, toErrorCode, toRejectedResult, withTaskId } from './errors.js';
 import type { AnyRun, ByHandler, TaskWithId, WithDates } from './handler-types.js';
 import { getSuccessor } from './join.js';
 import { type LogChunk, type LogOptions, readLog } from './logs.js';
@@ -100,7 +100,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly #batcher: SubmitBatcher;
   readonly #waiter: TaskWaiter;
 
-  constructor(options: ClientOptions) {
+  /**
+   * With `waitsEndInOutage`, which the command line sets, a wait throws like any other call when no
+   * manager has responded for `requestTimeout`.
+   */
+  constructor(options: ClientOptions, { waitsEndInOutage = false } = {}) {
     const caller = new Caller(options);
     this.caller = caller;
     this.queues = new QueuesApi(caller);
@@ -117,7 +121,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.cluster = new ClusterApi(caller);
     this.timeoutMs = caller.timeoutMs;
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
-    this.#waiter = new TaskWaiter(caller);
+    this.#waiter = new TaskWaiter(caller, waitsEndInOutage);
   }
 
   /**
@@ -135,13 +139,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     list?: object,
   ): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
+      const fail = (error: unknown): void => reject(withTaskId(error, task?.id));
       this.#enqueue(
         task,
         (result) => {
           if (result.error === null) resolve(result);
-          else reject(fromProblem({ ...result.error, code: toErrorCode(result.error) }));
+          else fail(fromProblem({ ...result.error, code: toErrorCode(result.error) }));
         },
-        reject,
+        fail,
         awaitsResult,
         list,
       );
@@ -206,10 +211,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Waits until the task is finished, and resolves with it. Continues after a failover.
+   * Waits until the task is finished, and resolves with it. The wait continues through a failover,
+   * and through an outage of any length: `requestTimeout` does not limit it.
    *
-   * @throws WaitTimeoutError after `timeout`; the signal's reason; QuorateError when no manager
-   * responds for the client's `requestTimeout`.
+   * @throws WaitTimeoutError after `timeout`; the signal's reason; or a QuorateError with `taskId`
+   * if waiting cannot help: taskNotFound, tokenInvalid, shuttingDown after `close()`, and
+   * wrongCluster or certificateUntrusted if the managers now belong to another cluster. A client
+   * that has never reached a manager throws noLeader after `requestTimeout`.
    */
   waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
     return this.#waiter.waitFor(id, options);

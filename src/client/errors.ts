@@ -8,6 +8,13 @@ import { shareAcrossCopies } from '../model/shared-class.js';
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(API_ERRORS, code) ? (code as ErrorCode) : 'internal';
 
+/** Adds the id of a task to a QuorateError. It makes a copy, because several calls can share one error. */
+export function withTaskId(error: unknown, taskId: unknown): unknown {
+  if (!(error instanceof QuorateError) || typeof taskId !== 'string') return error;
+  const { code, message, retryAfterMs, path, reason } = error;
+  return new QuorateError(code, message, retryAfterMs, { ...(path && { path, reason }), taskId });
+}
+
 /** The result of a task for which no manager has returned one, because it was rejected before. */
 export const toRejectedResult = (
   id: string,

@@ -1,9 +1,9 @@
 import type { EventAction, EventKind, EventType } from '../model/event-types.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
-import { CompactedError, type ErrorCode, QuorateError, fromProblem } from '../protocol/errors.js';
+import { CompactedError, QuorateError, fromProblem } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
 import { jitter } from '../shared/random.js';
-import { pause, type RetryContext } from './retry.js';
+import { RETRYABLE_CODES, pause, type RetryContext } from './retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
@@ -30,15 +30,6 @@ export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'fol
 /** A manager sends something at least every 5 s. */
 const SILENCE_MS = 15_000;
 const PAUSE_MS = 100;
-/** After these errors another manager may serve the events, or the same one later. */
-const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
-  'noLeader',
-  'overloaded',
-  'shuttingDown',
-  'notBootstrapped',
-  'staleTimeline',
-  'outcomeUnknown',
-]);
 
 /**
  * The events of the cluster. When a connection ends, the next one continues after the last event,

@@ -6,6 +6,7 @@ import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import { jitter, type Random } from '../shared/random.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
 import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
+import { getSocketPath } from './unix-socket.js';
 import { DEFAULT_RETRY_WINDOW_MS } from '../protocol/routes.js';
 
 /**
@@ -36,6 +37,10 @@ interface ManagerState {
   readonly isGiven: boolean;
   /** Whether it has ever answered a probe as a manager of this cluster. */
   hasAnswered: boolean;
+  /** Whether a manager has named this address, which therefore is not that of a proxy. */
+  isNamed: boolean;
+  /** Whether its last response to a probe came from another cluster. */
+  isForeign: boolean;
   probing: boolean;
   probeTimeoutMs: number;
   /** The manager is not asked before this time. */
@@ -103,6 +108,8 @@ export class Managers {
   term = 0;
   /** The cluster of these managers, or null before the first response. */
   cluster: ClusterRef | null = null;
+  /** Whether any call has ever had a response from a manager, even an error. */
+  hasResponded = false;
   closed = false;
   readonly #policy: AddressPolicy;
   readonly #transport: UnaryTransport;
@@ -145,6 +152,21 @@ export class Managers {
     return this.#policy.isFixed && this.#managers.size === 1;
   }
 
+  /** Whether calls may go through a load balancer, which passes each call to a different manager. */
+  get mayBeBalanced(): boolean {
+    const isProxy = ({ address, isNamed }: ManagerState): boolean =>
+      !isNamed && getSocketPath(address) === null;
+    const target = this.target === null ? undefined : this.#managers.get(this.target);
+    return target === undefined
+      ? [...this.#managers.values()].filter(isUsable).every(isProxy)
+      : isProxy(target);
+  }
+
+  /** Whether every address now leads to a manager of another cluster. */
+  get areAllForeign(): boolean {
+    return [...this.#managers.values()].filter(isUsable).every(({ isForeign }) => isForeign);
+  }
+
   /** The only address, until it fails. It forwards calls, so the first need not wait for a probe. */
   get entry(): string | null {
     const [only] = this.#managers.values();
@@ -159,7 +181,7 @@ export class Managers {
   }
 
   learn(addresses: readonly string[]): void {
-    for (const address of addresses) this.#getState(address);
+    for (const address of addresses) this.#learnNamed(address);
   }
 
   /**
@@ -341,6 +363,7 @@ export class Managers {
   }
 
   #onResponse(manager: ManagerState, result: RequestResult<'getLeader'>): void {
+    manager.isForeign = false;
     manager.unreachableAt =
       result.kind === 'unreachable' ? this.#clock.nowMs() : Number.NEGATIVE_INFINITY;
     if (result.kind === 'unreachable') {
@@ -356,6 +379,7 @@ export class Managers {
       manager.status = 'is not a Quorate manager (unexpected response to GET /v1/leader)';
     else if (!this.#isOurs(result.response.cluster)) {
       const { id, timeline } = result.response.cluster;
+      manager.isForeign = id !== this.cluster?.id;
       manager.status = `belongs to cluster ${id} in timeline ${timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
     } else {
       const { leader, term, retryWindowMs } = result.response;
@@ -387,7 +411,7 @@ export class Managers {
       (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS)
     )
       return;
-    const named = this.#getState(leader);
+    const named = this.#learnNamed(leader);
     const isDirect = named !== null && (named === reporter || named.hasAnswered);
     let distrustMs = named === reporter ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS;
     if (!isDirect) {
@@ -419,6 +443,12 @@ export class Managers {
     }
   }
 
+  #learnNamed(address: string): ManagerState | null {
+    const manager = this.#getState(address);
+    if (manager !== null) manager.isNamed = true;
+    return manager;
+  }
+
   #getState(url: string, isGiven = false): ManagerState | null {
     const address = url.replace(/\/+$/, '');
     let manager = this.#managers.get(address);
@@ -429,6 +459,8 @@ export class Managers {
         address,
         isGiven,
         hasAnswered: false,
+        isNamed: false,
+        isForeign: false,
         probing: false,
         probeTimeoutMs: PROBE_TIMEOUT_MS,
         nextProbeAt: 0,

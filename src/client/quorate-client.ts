@@ -204,10 +204,11 @@ export class QuorateClient<
   /**
    * Runs a handler on a worker: submits a task, waits for its end, and resolves with the result of
    * the handler. If `signal` aborts, the task is cancelled, unless this call has joined it by its
-   * id or unique key, or it is a `coalesce` task.
+   * id or unique key, or it is a `coalesce` task. Once the task is submitted, `run` keeps waiting
+   * through an outage of any length, so pass a `signal` if you need a limit.
    *
    * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and
-   * waitFor() throw.
+   * waitFor() throw. A QuorateError has the id of the task in `taskId`.
    */
   async run<Name extends NameOf<HandlerMap>>(
     name: Name,

@@ -35,6 +35,11 @@ const CHECK_LEADER_MS = 750;
 const FIND_MS = 1000;
 /** With less time left than this, a missing response does not mean that the manager failed. */
 const FAIR_ATTEMPT_MS = 250;
+/**
+ * If the timeout of an attempt fires this much too late, the process has not been running. A long
+ * poll then gets at least this much time to ask again.
+ */
+const STOPPED_MS = 1000;
 
 /**
  * Carries out one operation. Repeats it, also at other managers, until it gets a response or
@@ -52,7 +57,8 @@ export async function execute<Name extends RouteName>(
 ): Promise<OperationResult<Name>> {
   const { managers, clock } = context;
   const startedAt = clock.nowMs();
-  const deadlineAt = startedAt + limits.timeoutMs;
+  let deadlineAt = startedAt + limits.timeoutMs;
+  const isLongPoll = !isWrite(name) && (input.query as { readonly wait?: unknown }).wait != null;
   const leaderless =
     routes[name].where === 'local' ||
     (input.query as { readonly consistency?: string }).consistency === 'stale';
@@ -82,14 +88,16 @@ export async function execute<Name extends RouteName>(
     sentAt = deadlineAt - leftMs;
     if (repeatedSince !== undefined)
       checkRetryWindow(sentAt - repeatedSince, managers.retryWindowMs);
+    const attemptMs = Math.max(1, Math.min(limits.attemptMs, leftMs));
     const result = await attemptAt(
       context,
       address,
       name,
       ambiguous ? shortenWait(input, sentAt - startedAt) : input,
-      Math.max(1, Math.min(limits.attemptMs, leftMs)),
+      attemptMs,
       limits.signal,
     );
+    if (result.kind === 'ok' || result.kind === 'rejected') managers.hasResponded = true;
     if (result.kind === 'ok') {
       if (!leaderless) managers.succeeded(address);
       if (managers.target !== null) void managers.discoverOnce(managers.target, limits.attemptMs);
@@ -104,6 +112,9 @@ export async function execute<Name extends RouteName>(
     if (result.kind === 'unreachable') {
       // An abort says nothing about the manager.
       limits.signal?.throwIfAborted();
+      // The time for which this process was stopped, as by Ctrl-Z, is not an outage of the cluster.
+      const lateMs = clock.nowMs() - sentAt - attemptMs;
+      if (isLongPoll && lateMs > STOPPED_MS) deadlineAt += lateMs + STOPPED_MS;
       if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineAt) {
         last = `${address}: ${result.reason}`;
         managers.markUnreachable(address, result);
@@ -175,7 +186,8 @@ function checkRetryWindow(elapsedMs: number, windowMs: number): void {
   );
 }
 
-const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set([
+/** After these errors another manager may serve the call, or the same manager a little later. */
+export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'overloaded',
   'noLeader',
   'outcomeUnknown',
@@ -188,7 +200,7 @@ const MIN_WAIT_MS = 25;
 const MAX_BACKOFF_MS = 4000;
 
 /** The manager's hint, plus a random pause that doubles with each earlier rejection. */
-function overloadBackoffMs(random: Random, earlier: number, retryAfterMs = 50): number {
+export function overloadBackoffMs(random: Random, earlier: number, retryAfterMs = 50): number {
   const hintMs = Math.max(MIN_WAIT_MS, retryAfterMs);
   return hintMs + jitter(random, Math.min(MAX_BACKOFF_MS, hintMs * 2 ** earlier));
 }

@@ -3,7 +3,7 @@ import type { SerializedValue } from '../model/payload.js';
 import { encodeValue } from '../shared/payload.js';
 import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
-import { type RetryContext, execute } from './retry.js';
+import { RETRYABLE_CODES, type RetryContext, execute, overloadBackoffMs, pause } from './retry.js';
 import { toRejectedResult } from './errors.js';
 import { getOrderKey } from './group-order.js';
 
@@ -36,9 +36,6 @@ const RESULT_WAIT_MS = 500;
 const MAX_AWAITED_TASKS = 128;
 /** Each holds a connection. Further runs get their results through the client's wait set. */
 const MAX_AWAITING_REQUESTS = 8;
-
-/** A manager proposes a large request in parts, so these errors may hit only some of its tasks. */
-const TRANSIENT_CODES = new Set(['noLeader', 'shuttingDown', 'overloaded', 'outcomeUnknown']);
 
 export interface SubmitBatcherOptions {
   readonly context: RetryContext;
@@ -181,6 +178,7 @@ export class SubmitBatcher {
     timeoutMs = this.#options.timeoutMs,
     waitMs = 0,
     ambiguousSince?: number,
+    fruitlessRounds = 0,
   ): Promise<void> {
     const startedAt = this.#clock.nowMs();
     const deadline = startedAt + timeoutMs;
@@ -211,12 +209,16 @@ export class SubmitBatcher {
             'internal',
             `a manager returned ${results.length} results for ${batch.length} tasks`,
           );
-        const leftMs = deadline - this.#clock.nowMs();
+        const isFruitless = results.every(isTransient);
+        const pauseMs = isFruitless ? overloadBackoffMs(context.random, fruitlessRounds) : 0;
+        const leftMs = deadline - this.#clock.nowMs() - pauseMs;
         const rest = settleFinal(batch, results, result.ambiguous, leftMs > 0);
         if (rest.length === 0) return;
+        if (isFruitless) await pause(this.#clock, pauseMs);
         const isAmbiguous =
           result.ambiguous || results.some(({ error }) => error?.code === 'outcomeUnknown');
-        await this.#send(rest, leftMs, 0, ambiguousSince ?? (isAmbiguous ? startedAt : undefined));
+        const since = ambiguousSince ?? (isAmbiguous ? startedAt : undefined);
+        await this.#send(rest, leftMs, 0, since, isFruitless ? fruitlessRounds + 1 : 0);
         return;
       }
       const { code, detail, path, reason } = result.problem;
@@ -244,21 +246,21 @@ export class SubmitBatcher {
   }
 }
 
+/** A manager proposes a large request in parts, so such an error may hit only some of its tasks. */
 const isTransient = ({ error }: SubmitResult): boolean =>
-  error !== null && TRANSIENT_CODES.has(error.code);
+  error !== null && RETRYABLE_CODES.has(error.code);
 
-/** Settles at least one task. Returns the others, which must be sent again. */
+/** Settles the tasks whose outcome is final. Returns the others, which must be sent again. */
 function settleFinal(
   batch: readonly Submission[],
   results: readonly SubmitResult[],
   ambiguous: boolean,
   hasTime: boolean,
 ): Submission[] {
-  const mayRetry = hasTime && !results.every(isTransient);
   const rest: Submission[] = [];
   batch.forEach((submission, index) => {
     const result = results[index] as SubmitResult;
-    if (!mayRetry || !isTransient(result)) submission.settle(resolveAmbiguity(result, ambiguous));
+    if (!hasTime || !isTransient(result)) submission.settle(resolveAmbiguity(result, ambiguous));
     else if (ambiguous || result.error?.code === 'outcomeUnknown')
       rest.push(asAmbiguous(submission));
     else rest.push(submission);

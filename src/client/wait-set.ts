@@ -2,6 +2,7 @@
  * The client's side of a wait set (docs/decisions/sdk.md#shared-waits). At most two requests are
  * open: the *poll*, which returns results, and an *update*, which brings the waits that have begun
  * or were given up since the poll left. Each wait is sent once, unless the leader loses the set.
+ * Behind a load balancer, overlap.ts sends copies of a request that may have reached a hung manager.
  */
 import { fromProblem, type Problem } from '../protocol/errors.js';
 import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../protocol/routes/tasks.js';
@@ -9,11 +10,15 @@ import type { TaskView } from '../protocol/schemas/tasks.js';
 import type { WaitRequest, WaitResult } from '../protocol/schemas/waits.js';
 import type { Caller } from './caller.js';
 import { toErrorCode } from './errors.js';
+import { OverlappingTransport } from './overlap.js';
+import { execute, type RetryContext } from './retry.js';
 
 /** The length of a long poll. Proxies must allow 30 s of silence. */
 export const POLL_MS = 20_000;
 /** After this long, managers that lacked the route may have been upgraded. */
 const UNAVAILABLE_MS = 60_000;
+/** A poll that is likely to be copied leaves a longer list of new waits to the updates. */
+const MAX_COPIED_WAITS = 10;
 
 /** refused: the task must be polled by itself. expired: the deadline came first. */
 export type WaitOutcome = TaskView | 'refused' | 'expired';
@@ -40,9 +45,9 @@ class RemoteSet {
   }
 
   /** The body of the next request. */
-  takeChanges() {
+  takeChanges(willBeCopied: boolean) {
     const add: WaitRequest[] = [];
-    for (const wait of this.added) {
+    for (const wait of willBeCopied && this.added.size > MAX_COPIED_WAITS ? [] : this.added) {
       this.added.delete(wait);
       if (add.push(wait.request) === MAX_ADDED_WAITS) break;
     }
@@ -54,6 +59,7 @@ class RemoteSet {
 
 export class WaitSet {
   readonly #caller: Caller;
+  readonly #context: RetryContext;
   readonly #waits = new Map<number, Wait>();
   #remote = new RemoteSet([]);
   #nextKey = 0;
@@ -62,6 +68,7 @@ export class WaitSet {
 
   constructor(caller: Caller) {
     this.#caller = caller;
+    this.#context = { ...caller.context, transport: new OverlappingTransport(caller.context) };
   }
 
   /** Resolves with the task when the wait is ready. Rejects as `getTask` does, or on an abort. */
@@ -129,11 +136,14 @@ export class WaitSet {
     const remote = this.#remote;
     const firstLaterKey = this.#nextKey;
     const query = kind === 'poll' ? { wait: POLL_MS } : {};
+    const willBeCopied =
+      kind === 'poll' && remote.id !== null && this.#context.managers.mayBeBalanced;
     remote.open.add(kind);
     try {
-      const result = await this.#caller.execute(
+      const result = await execute(
+        this.#context,
         'pollWaits',
-        { query, body: remote.takeChanges() },
+        { params: {}, query, body: remote.takeChanges(willBeCopied) },
         {
           attemptMs: this.#caller.limitsFor(query.wait).attemptMs,
           timeoutMs: this.#caller.limitsFor(POLL_MS).timeoutMs,

@@ -6,6 +6,7 @@ import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
 import { parseDurationOption } from './duration.js';
 import type { Caller } from './caller.js';
+import { withTaskId } from './errors.js';
 import { isId } from '../model/ids.js';
 import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
@@ -57,6 +58,7 @@ const getPollMs = (waiting: number): number =>
 /** How much later than its deadline a wait may end. */
 const LATE_MS = 500;
 const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
+/** The errors with which a request ends when its time is up. */
 const TIMED_OUT: ReadonlySet<ErrorCode> = new Set(['noLeader', 'outcomeUnknown', 'overloaded']);
 
 /** One step of a wait, which ends with the task or its next progress at the latest. */
@@ -69,16 +71,22 @@ interface Poll {
 
 /**
  * Waits for the end of tasks. Concurrent waits share a wait set. A wait polls its task by itself if
- * it is the only one, which saves a request, or if the managers refuse to share it.
+ * it is the only one, which saves a request, or if the managers refuse to share it. Behind a load
+ * balancer even a lone wait uses the set, because only the set's poll can get past a hung manager.
+ *
+ * When a poll runs out of time during an outage, the next poll follows. Reporting `noLeader` would
+ * tell the caller of `run` that nothing has happened, and its retry would run the task twice.
  */
 export class TaskWaiter {
   readonly #caller: Caller;
   readonly #clock: Clock;
   readonly #set: WaitSet;
   readonly #polls: Semaphore;
+  readonly #endsInOutage: boolean;
   #open = 0;
 
-  constructor(caller: Caller) {
+  constructor(caller: Caller, endsInOutage: boolean) {
+    this.#endsInOutage = endsInOutage;
     this.#caller = caller;
     this.#clock = caller.context.clock;
     this.#set = new WaitSet(caller);
@@ -104,6 +112,7 @@ export class TaskWaiter {
           onProgress === undefined ? {} : { progressAfter: task?.revision ?? 0 };
         const polled = await this.#poll({ id, query, deadlineAt, signal });
         if (polled === 'expired') break;
+        if (polled === 'outage') continue;
         task = polled;
         if (task.progress != null && JSON.stringify(task.progress) !== lastProgress) {
           lastProgress = JSON.stringify(task.progress);
@@ -118,16 +127,25 @@ export class TaskWaiter {
     throw new WaitTimeoutError(id, timeoutMs, task);
   }
 
-  async #poll(poll: Poll): Promise<TaskView | 'expired'> {
+  async #poll(poll: Poll): Promise<TaskView | 'expired' | 'outage'> {
+    const { managers } = this.#caller.context;
     // A malformed id could make the manager reject the request of all waits.
-    const isShared = this.#open > 1 && typeof poll.id === 'string' && isId(poll.id);
+    const isShared =
+      (this.#open > 1 || managers.mayBeBalanced) && typeof poll.id === 'string' && isId(poll.id);
     try {
       const outcome = isShared ? await this.#pollShared(poll) : 'refused';
       return outcome === 'refused' ? await this.#pollAlone(poll) : outcome;
     } catch (error) {
-      const isLate = this.#clock.nowMs() >= poll.deadlineAt;
-      if (isLate && error instanceof QuorateError && TIMED_OUT.has(error.code)) return 'expired';
-      throw error;
+      if (!(error instanceof QuorateError) || error === poll.signal?.reason) throw error;
+      const isOutage = TIMED_OUT.has(error.code);
+      if (isOutage && this.#clock.nowMs() >= poll.deadlineAt) return 'expired';
+      if ((isOutage || error.code === 'taskNotFound') && managers.areAllForeign) {
+        const detail = `the wait for task ${poll.id} has ended, because the managers at these addresses now belong to another cluster (${managers.summary()}). Create a client with the addresses of the task's cluster`;
+        throw new QuorateError('wrongCluster', detail, null, { taskId: poll.id });
+      }
+      // A client that has never had a response probably has a wrong address.
+      if (isOutage && managers.hasResponded && !this.#endsInOutage) return 'outage';
+      throw withTaskId(error, poll.id);
     }
   }
 

@@ -158,12 +158,17 @@ export class QuorateError extends Error {
   readonly path: readonly (string | number)[] | null;
   /** What is wrong with the field at `path`, without its name. Without a path, the message. */
   readonly reason: string;
+  /**
+   * The id of the task, if the error comes from `submit`, `run` or `waitFor`. Otherwise null. Pass it
+   * to `waitFor`, or submit again with this `id`: neither can create a second task.
+   */
+  readonly taskId: string | null;
   /** `detail` becomes the message: what happened to which thing, and what to do. */
   constructor(
     code: ErrorCode,
     detail: string,
     retryAfterMs: number | null = null,
-    options?: ErrorOptions & Partial<FieldProblem>,
+    options?: ErrorOptions & Partial<FieldProblem> & { readonly taskId?: string },
   ) {
     super(detail, options);
     this.name = 'QuorateError';
@@ -171,6 +176,7 @@ export class QuorateError extends Error {
     this.retryAfterMs = retryAfterMs;
     this.path = options?.path ?? null;
     this.reason = options?.reason ?? detail;
+    this.taskId = options?.taskId ?? null;
   }
 }
 shareAcrossCopies(QuorateError, 'QuorateError');

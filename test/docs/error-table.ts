@@ -328,7 +328,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   noLeader: [
     'api',
-    'There is no leader, or no manager could be reached. The request had no effect',
+    'There is no leader, or no manager could be reached. The request had no effect. If the request was a wait, its task continues',
     'Retry. If it persists: [runbook.md](../operations/runbook.md#quoratenoleader)',
   ],
   notReady: [

@@ -38,7 +38,8 @@ class QuorateClient:
 
     Each call is repeated, also at other managers, for up to `request_timeout` seconds. It then raises
     a QuorateError with the code noLeader, overloaded, or outcomeUnknown if it may have been carried
-    out. docs/reference/errors.md lists the codes of refusals.
+    out. docs/reference/errors.md lists the codes of refusals. Waits are the exception: once the client
+    has reached a manager, they continue through an outage of any length.
     """
 
     def __init__(
@@ -109,7 +110,7 @@ class QuorateClient:
         """Submits a task, and returns what its handler has returned.
 
         Raises TaskFailedError, or WaitTimeoutError after `wait_timeout` seconds. The task continues
-        when its caller stops waiting.
+        when its caller stops waiting. Also raises what `submit` and `wait` do, always with `task_id`.
         """
         id, began = self.submit(handler, input, **options).id, time.monotonic()
         task = self._wait(id, wait_timeout, began)
@@ -120,7 +121,9 @@ class QuorateClient:
     def wait(self, id: str, timeout: float | None = None) -> Task:
         """Returns a task or workflow when it has finished in any way.
 
-        Raises WaitTimeoutError after `timeout` seconds, and QuorateError: taskNotFound.
+        The wait continues through an outage. Raises WaitTimeoutError after `timeout` seconds, and a
+        QuorateError with `task_id` if waiting cannot help: taskNotFound, tokenInvalid, shuttingDown after
+        `close`, or certificateUntrusted if the managers now belong to another cluster.
         """
         if timeout == 0 and (task := self.get(id)).is_finished:
             return task

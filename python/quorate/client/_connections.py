@@ -70,6 +70,11 @@ class Connections:
         # Closing sends no byte, so a forked child does not disturb the connections of its parent.
         self.close = weakref.finalize(self, _close_all, list(self._idle.values()))
 
+    @property
+    def pins_ca(self) -> bool:
+        """Whether only the CA of one cluster is trusted."""
+        return self._fingerprint is not None
+
     def take(self, url: str, connect_seconds: float) -> HTTPConnection:
         """Raises OSError, HTTPException, or a QuorateError if this address can never work."""
         with suppress(IndexError):

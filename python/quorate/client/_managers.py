@@ -15,8 +15,8 @@ import random
 import socket
 import ssl
 import time
-from contextlib import suppress
-from dataclasses import dataclass, field
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass, field, replace
 from http.client import HTTPException
 from typing import Any
 from urllib.parse import quote, urlencode, urlsplit
@@ -24,6 +24,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from .._errors import QuorateError
 from .._json import encode_json
 from ._connections import Connections
+from ._overlap import Copy, Overlap
 
 ROUTES = {
     "getLeader": ("GET", "/v1/leader"),
@@ -111,7 +112,11 @@ class Managers:
         self._timeout = timeout
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
         self._current = 0
-        self._has_had_contact = False
+        self.has_had_contact = False
+        """Whether a manager has ever responded, even with an error."""
+        self.may_be_balanced = len(urls) == 1
+        """Whether the address may be that of a load balancer in front of several managers."""
+        self._overlap = Overlap()
         self._retry_window: float | None = None
 
     def call(
@@ -174,7 +179,7 @@ class Managers:
 
     def _check_setup(self, failures: dict[str, Exception]) -> None:
         """A proxy that is starting can look like a wrong setup, so this holds only at first contact."""
-        if not self._has_had_contact and all(isinstance(failures.get(url), _TryFailed) for url in self._urls):
+        if not self.has_had_contact and all(isinstance(failures.get(url), _TryFailed) for url in self._urls):
             for url, error in failures.items():
                 if isinstance(error, _TryFailed) and error.refusal is not None:
                     raise QuorateError(f"{url}: {error}", code=error.refusal)
@@ -183,6 +188,8 @@ class Managers:
         method = ROUTES[call.route][0]
         if call.unanswered_since is not None and method != "GET" and call.route != "pollWaits":
             code, advice = "outcomeUnknown", "It may have been carried out: repeat it with the same id"
+        elif call.waits_until is not None and self._are_all_foreign(failures):
+            code, advice = "certificateUntrusted", "Check that these are the managers of the task's cluster"
         elif code == "overloaded":
             advice = "Send less, or try again later"
         else:
@@ -191,6 +198,11 @@ class Managers:
         return QuorateError(
             f"{method} {call.path} failed for {self._timeout} s ({seen}). {advice}", code=code
         )
+
+    def _are_all_foreign(self, failures: dict[str, Exception]) -> bool:
+        """Under the system's CAs, a wrong certificate may be the default one of a proxy that is starting."""
+        refusals = {getattr(failures.get(url), "refusal", None) for url in self._urls}
+        return self.connections.pins_ca and refusals <= {"certificateUntrusted", "wrongScheme"}
 
     def _check_retry_window(self, url: str, call: _Call) -> None:
         if call.unanswered_since is None or not call.route.startswith("submit"):
@@ -206,16 +218,27 @@ class Managers:
             )
 
     def _try(self, url: str, call: _Call) -> Any:
+        if call.route != "pollWaits" or not self.may_be_balanced:
+            return self._try_once(url, call)
+        # A request without a set is answered at once, even if it asks to wait.
+        held_until = call.waits_until if "set" in json.loads(call.body or "{}") else None
+        return self._overlap.call(
+            lambda copy: self._try_once(url, replace(call), copy),
+            held_until,
+            is_wanted=lambda: self.connections.close.alive and time.monotonic() < call.deadline,
+        )
+
+    def _try_once(self, url: str, call: _Call, copy: Copy | None = None) -> Any:
         self._check_retry_window(url, call)
         unanswered_before = call.unanswered_since
-        status, text = self._exchange(url, call)
+        status, text = self._exchange(url, call, copy)
         try:
             body = json.loads(text)
         except ValueError:
             body = None
         if not isinstance(body, dict) or (status != 200 and not {"code", "detail"} <= body.keys()):
             raise _explain_proxy(status)
-        self._has_had_contact = True
+        self.has_had_contact = True
         if status == 200:
             self.answered_at = time.monotonic()
             return body
@@ -225,7 +248,7 @@ class Managers:
             raise _TryFailed(body["detail"])
         raise to_error(body)
 
-    def _exchange(self, url: str, call: _Call) -> tuple[int, bytes]:
+    def _exchange(self, url: str, call: _Call, copy: Copy | None) -> tuple[int, bytes]:
         try:
             connection = self.connections.take(url, call.limit(call.try_seconds / 2))
         except QuorateError as error:
@@ -242,11 +265,12 @@ class Managers:
         call.unanswered_since = call.unanswered_since or time.monotonic()
         try:
             connection.sock.settimeout(call.limit(seconds))
-            # A server can refuse a large body and close, before it has read all of it.
-            with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                connection.request(ROUTES[call.route][0], target, call.body, headers)
-            with connection.getresponse() as response:
-                return response.status, response.read()
+            with nullcontext() if copy is None else copy.using(connection.sock):
+                # A server can refuse a large body and close, before it has read all of it.
+                with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+                    connection.request(ROUTES[call.route][0], target, call.body, headers)
+                with connection.getresponse() as response:
+                    return response.status, response.read()
         except BaseException as error:
             connection.close()
             if isinstance(error, (OSError, HTTPException)):

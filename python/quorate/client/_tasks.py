@@ -40,7 +40,9 @@ class Task:
         """What its handler has returned: JSON or bytes. None unless it has succeeded."""
         result = self.fields["result"] or {}
         if "payloadError" in result:
-            raise QuorateError(f"task {self.id}: {result['payloadError']}", code="invalidPayload")
+            error = QuorateError(f"task {self.id}: {result['payloadError']}", code="invalidPayload")
+            error.task_id = self.id
+            raise error
         return base64.b64decode(result["payload"]["data"]) if "payload" in result else result.get("value")
 
     @property

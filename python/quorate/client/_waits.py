@@ -7,6 +7,9 @@ The leader keeps a set of this client's waits (`POST /v1/waits`). Each wait has 
   readers      poll single tasks in turn, if the managers are those of 0.5.0 or refuse a wait
 
 A new leader does not know the set, so all waits are sent again. Each thread ends when it has no work.
+
+When a poll runs out of time during an outage, the next poll follows. Reporting noLeader would tell the
+caller of `run` that nothing has happened, and its retry would run the task twice.
 """
 
 from __future__ import annotations
@@ -27,6 +30,9 @@ from ._tasks import Task, to_task
 
 # Short, because a frozen manager is noticed only after the end of a poll.
 _POLL_SECONDS = 3.0
+# With one address, _overlap.py notices a frozen manager while the poll is open.
+_BALANCED_POLL_SECONDS = 10.0
+_OUTAGE_CODES = ("noLeader", "overloaded")
 _MAX_KEYS_PER_REQUEST = 1000
 _MAX_READERS = 16
 _MIN_READ_SECONDS, _MAX_READ_SECONDS = 0.02, 1.0
@@ -95,10 +101,12 @@ class Waits:
     def _settle(self, key: int, outcome: Task | Exception) -> None:
         # Its caller may have cancelled it.
         with suppress(KeyError, InvalidStateError):
-            _, future = self._open[key]
+            id, future = self._open[key]
             if isinstance(outcome, Task):
                 future.set_result(outcome)
             else:
+                if isinstance(outcome, QuorateError):
+                    outcome.task_id = id
                 future.set_exception(outcome)
 
     def _take_request(self) -> dict[str, Any]:
@@ -107,7 +115,14 @@ class Waits:
         ]
         return {"add": add} if self._set is None else {"add": add, "set": self._set}
 
+    def _is_outage(self, error: Exception) -> bool:
+        """A client that has never had a response probably has a wrong address."""
+        return (
+            isinstance(error, QuorateError) and error.code in _OUTAGE_CODES and self._managers.has_had_contact
+        )
+
     def _poll(self) -> None:
+        seconds = _BALANCED_POLL_SECONDS if self._managers.may_be_balanced else _POLL_SECONDS
         while True:
             with self._lock:
                 if not self._shared:
@@ -117,7 +132,9 @@ class Waits:
                 request = {**self._take_request(), "remove": _take(self._to_remove)}
                 self._start_adder()
             try:
-                response = self._managers.call("pollWaits", body=request, wait=_POLL_SECONDS)
+                # The first request only creates the set, and a long wait would delay its timeout.
+                wait = seconds if "set" in request else _POLL_SECONDS
+                response = self._managers.call("pollWaits", body=request, wait=wait)
                 with self._lock:
                     self._set = response["set"]
                     self._on_results(response["results"])
@@ -141,7 +158,7 @@ class Waits:
             self._old_managers_until = time.monotonic() + _OLD_MANAGERS_SECONDS
             for key in sorted(self._shared):
                 self._read_alone(key)
-        elif code != "waitSetNotFound":
+        elif code != "waitSetNotFound" and not self._is_outage(error):
             for key in list(self._shared):
                 self._settle(key, copy.copy(error))
         self._set, self._to_add, self._to_remove = None, deque(self._shared), deque()
@@ -194,4 +211,7 @@ class Waits:
                 else:
                     self._to_read.append(key)
             except Exception as error:
-                self._settle(key, error)
+                if self._is_outage(error):
+                    self._to_read.append(key)
+                else:
+                    self._settle(key, error)

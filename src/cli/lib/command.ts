@@ -287,7 +287,10 @@ export async function withClient<T>(
     },
     decodePayloads: decodeToJson,
   });
-  const client = new Client({ managers, requestTimeout: timeoutMs, transport });
+  const client = new Client(
+    { managers, requestTimeout: timeoutMs, transport },
+    { waitsEndInOutage: true },
+  );
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)

@@ -1,6 +1,8 @@
 import t from '../../exact-tap.js';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
 import { SubmitBatcher, estimateBytes, withPayload } from '../../../src/client/submit-batcher.js';
+import { Client } from '../../../src/client/client.js';
+import { RETRYABLE_CODES } from '../../../src/client/retry.js';
 import { Managers } from '../../../src/client/managers.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { decodeValue } from '../../../src/shared/payload.js';
@@ -373,6 +375,78 @@ t.test('submit: tasks of a request that met a change of leader are sent again', 
     ['rejected', 'fulfilled', 'fulfilled', 'fulfilled'],
   );
   t.same([...cluster.tasks.keys()], codes.slice(1));
+});
+
+t.test('submitMany: a task is sent again after each error that a request would be', async (t) => {
+  for (const code of RETRYABLE_CODES)
+    for (const accepted of [1, 0]) {
+      const { clock, cluster, client } = setUp();
+      const results = ['a', 'b'].map((id, at) => ({
+        id,
+        state: null,
+        existing: false,
+        revision: 0,
+        error: at < accepted ? null : { code, detail: '' },
+      }));
+      const responses = [{ kind: 'ok', response: { results } as never } as const];
+      cluster.intercept = ({ name }) => (name === 'submitTasks' && responses.pop()) || null;
+      const submitted = outcome(client.submitMany(results.map(({ id }) => ({ id, run }))));
+      await clock.until(() => submitted.done, 'it ends', 1000);
+      t.same([submitted.error, cluster.tasks.has('b')], [null, true], code);
+    }
+});
+
+t.test('a lone run outlasts an outage, but not the replacement of its cluster', async (t) => {
+  const { clock, cluster, client } = setUp();
+  const running = outcome(client.run('work', null, { id: 'a' }));
+  await clock.advance(1000);
+  for (const address of cluster.addresses) cluster.kill(address);
+  await clock.advance(60_000);
+  t.notOk(running.done);
+  cluster.cluster = { id: 'other', timeline: '1.z' };
+  cluster.down.clear();
+  await clock.until(() => running.done, 'it ends', 60_000);
+  t.match(running.error, { code: 'wrongCluster', taskId: 'a' });
+});
+
+t.test('a run whose submit has no response names the task that may exist', async (t) => {
+  const { clock, cluster, client } = setUp({ requestTimeout: 1000 });
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
+  const running = outcome(client.run('work'));
+  await clock.until(() => running.done, 'it ends', 5000);
+  t.match(running.error, { code: 'outcomeUnknown', taskId: [...cluster.tasks.keys()][0] });
+});
+
+t.test('a wait of the command line ends in an outage, but not after Ctrl-Z', async (t) => {
+  const clock = new ManualClock();
+  const cluster = new FakeCluster(clock);
+  let stoppedMs = 0;
+  const client = new Client(
+    {
+      managers: cluster.addresses,
+      requestTimeout: 2000,
+      transport: cluster.port(),
+      clock: {
+        nowMs: () => clock.nowMs() + stoppedMs,
+        wallMs: () => clock.wallMs(),
+        after: (ms, call) => clock.after(ms, call),
+        soon: (call) => clock.soon(call),
+      },
+    },
+    { waitsEndInOutage: true },
+  );
+  await client.submit({ id: 'a', run });
+  cluster.intercept = ({ name }) => {
+    if (name !== 'getTask' || stoppedMs > 0) return null;
+    stoppedMs = 60_000;
+    return { kind: 'unreachable', sent: true, reason: 'no response' };
+  };
+  const waiting = outcome(client.waitFor('a'));
+  await clock.advance(1000);
+  t.same([stoppedMs, waiting.done], [60_000, false]);
+  for (const address of cluster.addresses) cluster.kill(address);
+  await clock.until(() => waiting.done, 'it ends', 25_000);
+  t.match(waiting.error, { code: 'noLeader', taskId: 'a' });
 });
 
 t.test('a permanent refusal is not retried', async (t) => {

@@ -10,9 +10,15 @@ import {
   type WaitSets,
 } from '../../../src/manager/leadership/wait-sets.js';
 import { taskId } from '../../../src/model/ids.js';
-import { errorToProblem, problem, type QuorateError } from '../../../src/protocol/errors.js';
+import {
+  type ErrorCode,
+  errorToProblem,
+  problem,
+  type QuorateError,
+} from '../../../src/protocol/errors.js';
 import type { JsonRoute } from '../../../src/protocol/routes.js';
 import type { UnaryTransport } from '../../../src/protocol/transport.js';
+import { seededRandom } from '../../seeded-random.js';
 import { running, succeeded, VirtualCluster } from './helpers.js';
 
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;
@@ -26,9 +32,13 @@ async function open(count: number, caller: Caller | null = null) {
   await sim.wait(sim.call(sim.leader, 'submitTasks', { body }));
   const { clock } = sim.scheduler.newProcess('client', {});
   const proxy = { turn: 0, open: 0, maxOpen: 0, sentIds: 0, toLose: 0, isOld: false };
+  /** `isHung` says whether the next request goes to a manager that will never respond. */
+  const balancer = { isHung: (): boolean => false, refusal: null as ErrorCode | null };
   const call: UnaryTransport['call'] = (_, name, input, { signal, timeoutMs }) => {
     if (name === 'pollWaits' && proxy.isOld)
       return Promise.resolve({ kind: 'rejected', problem: problem('routeNotFound', name) });
+    if (balancer.refusal !== null)
+      return Promise.resolve({ kind: 'rejected', problem: problem(balancer.refusal, name) });
     const up = sim.managers.filter((manager) => manager.up);
     const manager = up[proxy.turn++ % up.length];
     const isWait = Number(name === 'pollWaits' || 'wait' in input.query);
@@ -37,6 +47,7 @@ async function open(count: number, caller: Caller | null = null) {
     proxy.sentIds += (input.body as { add?: unknown[] } | null)?.add?.length ?? 0;
     const serve = async () => {
       if (manager === undefined) return CUT;
+      if (balancer.isHung()) return new Promise(() => {});
       const valid = getInputParser(name)(input);
       const context = { caller, ...(signal && { signal }) };
       const response = await sim.call(manager, name as JsonRoute, valid, context);
@@ -66,6 +77,7 @@ async function open(count: number, caller: Caller | null = null) {
     sim,
     ids,
     proxy,
+    balancer,
     client,
     sets: () => sim.leader.replica.leadership?.waitSets as WaitSets,
     cancel: (...list: string[]) =>
@@ -189,6 +201,77 @@ t.test('without managers, each wait fails only after its own time', async (t) =>
   await sim.elapse(30_000);
   t.same(codes, ['noLeader', 'noLeader']);
   await sim.until(() => codes.length === 3, 'the last wait fails', 30_000);
+});
+
+t.test('once the cluster has responded, runs and waits outlast an outage', async (t) => {
+  const { sim, client, cancel } = await open(1);
+  const all = Promise.all([
+    client.waitFor('t0').then(({ state }) => state),
+    client.run('work', null, { id: 'run' }).catch(({ code }) => code),
+  ]);
+  const limited = client.waitFor('t0', { timeout: '2m' }).catch(({ code }) => code);
+  await sim.elapse(1000);
+  for (const manager of sim.managers) sim.crash(manager);
+  t.equal(await sim.wait(limited, 120_000), 'waitTimeout');
+  await sim.elapse(60_000);
+  await sim.wait(Promise.all(sim.managers.map((manager) => sim.boot(manager))));
+  await sim.until(() => sim.leading !== null, 'a leader');
+  await cancel('t0', 'run');
+  t.same(await sim.wait(all, 10_000), ['cancelled', 'cancelled']);
+});
+
+for (const code of ['tokenInvalid', 'shuttingDown'] as const)
+  t.test(`${code} ends runs in an outage, each with the id of its task`, async (t) => {
+    const { sim, client, balancer } = await open(1);
+    const runs = ['a', 'b'].map((id) => client.run('work', null, { id }).catch((error) => error));
+    await sim.elapse(1000);
+    balancer.refusal = 'noLeader';
+    await sim.elapse(100_000);
+    if (code === 'shuttingDown') await client.close();
+    else balancer.refusal = code;
+    t.match(await sim.wait(Promise.all(runs)), [
+      { code, taskId: 'a' },
+      { code, taskId: 'b' },
+    ]);
+  });
+
+for (const order of ['in turn', 'at random'])
+  for (const isLone of [false, true])
+    t.test(`a hung manager delays few results: ${order}, lone: ${isLone}`, async (t) => {
+      const { sim, ids, client, proxy, balancer, cancel } = await open(31);
+      const random = seededRandom(1);
+      balancer.isHung = () => (order === 'in turn' ? proxy.turn : random.uint32()) % 3 === 0;
+      const waits = isLone ? [] : ids.map((id) => client.waitFor(id));
+      const { clock } = sim.leader.process;
+      const delays: number[] = [];
+      for (const [index, id] of ids.entries()) {
+        const wait = waits[index] ?? client.waitFor(id);
+        await sim.elapse(200);
+        await cancel(id);
+        const endedAt = clock.nowMs();
+        await sim.wait(wait);
+        delays.push(clock.nowMs() - endedAt);
+      }
+      delays.sort((a, b) => a - b);
+      t.ok(Number(delays[15]) < 400 && Number(delays[27]) < 1500, delays.join());
+      await sim.elapse(1);
+      t.equal(proxy.open, 0, 'no copy stays open');
+    });
+
+t.test('copies of a poll are rare, whether results come or not', async (t) => {
+  const { sim, ids, client, proxy, balancer, cancel } = await open(61);
+  void Promise.allSettled(ids.map((id) => client.waitFor(id)));
+  const countRequests = async (act: () => Promise<unknown>): Promise<number> => {
+    const before = proxy.turn;
+    for (let second = 0; second < 60; second++) await act().then(() => sim.elapse(1000));
+    return proxy.turn - before;
+  };
+  await sim.elapse(1000);
+  const idle = await countRequests(async () => {});
+  const busy = await countRequests(() => cancel(ids.pop() as string));
+  balancer.isHung = () => proxy.turn % 3 === 0;
+  const hung = await countRequests(async () => {});
+  t.ok(idle <= 15 && busy <= 60 + 17 && hung <= 24, `${[idle, busy, hung]}`);
 });
 
 t.test('older managers get single polls, until they are upgraded', async (t) => {

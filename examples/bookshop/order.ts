@@ -46,7 +46,11 @@ export default defineHandlers({
     await step('store the outcome', () => setState(order, isPaid ? 'paid' : 'declined'));
     if (!isPaid) return;
     await runChildren('receipt', [
-      { name: 'bookshop.tasks.send_receipt', input: { args: [order.id] }, queue: 'default' },
+      {
+        name: 'bookshop:bookshop.tasks.send_receipt',
+        input: { args: [order.id] },
+        queue: 'default',
+      },
     ]);
   },
 });

@@ -39,6 +39,12 @@ def query(text):
 
 
 @task
+def confirm_slowly():
+    confirm_all.call([0])
+    current.get().wait_for_stop()
+
+
+@task
 def enqueue_another():
     return count_open.enqueue().id
 
@@ -87,7 +93,7 @@ class Checks(unittest.TestCase):
         self.assertEqual([each.exception_class_path for each in result.errors], ["shop.models.Order.DoesNotExist"])
         self.assertTrue(result.enqueued_at <= result.started_at < result.last_attempted_at <= result.finished_at)
         self.assertEqual(find.get_result(result.id).kwargs, {"until": 2})
-        self.assertEqual(self.client.run("reported", result.id), ["shop.tasks.find"])
+        self.assertEqual(self.client.run("reported", result.id), ["mysite:shop.tasks.find"])
         result = finish(find.enqueue(until="a"))
         self.assertEqual([result.status, *(each.exception_class for each in result.errors)], ["FAILED", TypeError, TypeError])
         self.assertRegex(result.errors[1].traceback, r"tasks.py.*in find\nTypeError")
@@ -100,7 +106,7 @@ class Checks(unittest.TestCase):
         self.assertEqual(finish(result).errors[0].exception_class.__name__, "TaskFailedError")
 
     def test_only_tasks_are_run_or_read(self):
-        other = self.client.submit("shop.tasks.finish").id
+        other = self.client.submit("mysite:shop.tasks.finish").id
         self.assertEqual(self.client.get(other).fields["pendingReason"], "noSuchNode")
         for id in other, "no such id", "":
             self.assertRaises(TaskResultDoesNotExist, count_open.get_result, id)
@@ -108,13 +114,22 @@ class Checks(unittest.TestCase):
     def test_a_task_can_enqueue(self):
         self.assertEqual(self.client.wait(finish(enqueue_another.enqueue()).return_value).state, "succeeded")
 
+    def test_progress(self):
+        result = confirm_slowly.enqueue()
+        deadline = timezone.now() + timedelta(minutes=1)
+        while (progress := self.client.get(result.id).fields["progress"]) is None:
+            self.assertLess(timezone.now(), deadline)
+        self.assertEqual([progress["fraction"], progress["message"]], [1, "1 orders"])
+        self.client.cancel(result.id)
+        finish(result)
+
     def test_checkpoints(self):
         ids = [self.client.submit("checkpoints", n).id for n in range(8)]
         self.assertEqual([self.client.wait(id).value for id in ids], [[2, n] for n in range(8)])
 
     def test_lost_connections_fail_no_attempt(self):
         for _ in range(2):
-            names = ["shop.tasks.count_open", "shop.tasks.count_async", "alchemy"] * 4
+            names = ["mysite:shop.tasks.count_open", "mysite:shop.tasks.count_async", "alchemy"] * 4
             ids = [self.client.submit(name, max_attempts=1).id for name in names]
             self.assertEqual({self.client.wait(id).error for id in ids}, {None})
             others = "pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
@@ -133,7 +148,7 @@ class Checks(unittest.TestCase):
         def is_running():
             return query.call("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'")
 
-        id = self.client.submit("shop.tasks.query", {"args": ["SELECT pg_sleep(600)"]}, stop_timeout=0.1).id
+        id = self.client.submit("mysite:shop.tasks.query", {"args": ["SELECT pg_sleep(600)"]}, stop_timeout=0.1).id
         while not is_running():
             self.assertFalse(self.client.get(id).is_finished)
         self.client.cancel(id)

@@ -23,7 +23,13 @@ t.test('a Django project', NEEDS, async (t) => {
       terminal.addProgram(name, `exec '${project}/.venv/bin/python' "$@"`);
     return { run: (line: string) => terminal.run(line, project), stop: () => terminal.stop() };
   };
-  const unused = new Set(BLOCKS.filter(({ page }) => page === 'docs/guides/django.md'));
+  const unused = new Set(
+    // wagtail.long.ts runs the command that reloads.
+    BLOCKS.filter(
+      ({ page, heading }) =>
+        page === 'docs/guides/django.md' && heading !== 'Reload in development',
+    ),
+  );
   const follow = async ({ run }: ReturnType<typeof open>, ...headings: string[]) => {
     let output = '';
     for (const block of [...unused].filter(({ heading }) => headings.includes(heading))) {
@@ -46,7 +52,7 @@ t.test('a Django project', NEEDS, async (t) => {
   symlinkSync(packageRoot(), join(project, 'node_modules/quorate'));
   await local.run(`'${PYTHON}' -m venv --system-site-packages --without-pip .venv`);
   await follow(local, 'Set up', 'Write and run a task', 'Run it on a schedule');
-  await untilSucceeded(local, 'shop.tasks.confirm');
+  await untilSucceeded(local, 'mysite:shop.tasks.confirm');
   await untilSucceeded(local, 'shop.tasks.count_open');
   await local.stop();
   t.match(await follow(local, 'Test without a cluster'), /Ran 1 test.*OK/s);
@@ -56,11 +62,10 @@ t.test('a Django project', NEEDS, async (t) => {
   const deployed = open(env);
   append(
     'mysite/urls.py',
-    `from django.http import HttpResponse
-from shop.orders import place_order
-urlpatterns += [path("order", lambda _: HttpResponse(place_order().id))]`,
+    `from shop.views import order
+urlpatterns += [path("order", order)]`,
   );
-  await follow(deployed, 'Deploy');
+  await follow(deployed, 'When the cluster is down', 'Report progress', 'Deploy');
   t.equal(await (await fetch(`http://127.0.0.1:${webPort}/order`)).text(), '2');
   await untilSucceeded(deployed, 'shop.tasks.confirm');
   await deployed.stop();
@@ -98,6 +103,6 @@ TASKS["default"]["OPTIONS"]["tasks"]["shop.tasks.find"] = {"max_attempts": 2, "b
       const nodes = await cluster.client.nodes.list();
       t.equal(nodes.find(({ id }) => id === `n${slots}`)?.capacity.slots, slots);
       const script = 'import django, unittest; django.setup(); unittest.main("shop.tasks")';
-      t.match(await run(`python -c '${script}' 2>&1`), /Ran 8 tests.*OK/s);
+      t.match(await run(`python -c '${script}' 2>&1`), /Ran 9 tests.*OK/s);
     });
 });

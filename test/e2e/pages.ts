@@ -37,6 +37,7 @@ const SERVERS: readonly (readonly [command: RegExp, ready: RegExp])[] = [
   [/^quorate manager /, /of cluster \S+ serves/],
   [/^quorate worker /, /is registered/],
   [/^quorate dashboard\b/, /http:\/\/127\.0\.0\.1/],
+  [/^python -m watchfiles /, /is registered/],
   [/^python -m gunicorn /, /Listening at/],
   [/^curl -N /, /"cursor"|^id: /m],
 ];

@@ -24,6 +24,10 @@ t.test('its own tests pass', NEEDS_PYTHON, async (t) => {
   t.match(await run(PYTHON, ['-m', 'unittest', 'discover', 'tests']), /^Ran \d\d+ tests.*^OK$/ms);
 });
 
+t.test("the Django backend's tests pass", needsPackages('django'), async (t) => {
+  t.match(await run(PYTHON, ['-m', 'unittest', 'tests.with_django']), /^Ran \d\d+ tests.*^OK$/ms);
+});
+
 t.test('ruff and mypy find nothing', needsPackages('ruff', 'mypy'), async (t) => {
   for (const command of ['ruff check', 'ruff format --check', 'mypy'])
     await t.resolves(run(PYTHON, ['-m', ...command.split(' ')]));

@@ -21,6 +21,7 @@ const LOG_INCIDENTS_TEST = 'dist/test/browser/incidents-logs.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const HTTPS_TEST = 'dist/test/e2e/https.long.js';
 const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
+const WAGTAIL_TEST = 'dist/test/e2e/wagtail.long.js';
 const SHOP_TEST = 'dist/test/e2e/shop.long.js';
 const SECRETS_TEST = 'dist/test/e2e/secrets.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
@@ -194,6 +195,11 @@ export const PARTS: readonly Part[] = [
     name: 'hosting',
     what: 'users who reach only a real nginx or Traefik lose nothing in a failover and a reload',
     args: [...TEST, HOSTING_TEST],
+  },
+  {
+    name: 'wagtail',
+    what: 'an unchanged Wagtail finds every edited page, and two sites do not run the tasks of each other',
+    args: [...TEST, WAGTAIL_TEST],
   },
   {
     name: 'shop',

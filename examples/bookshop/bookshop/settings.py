@@ -4,7 +4,7 @@ SECRET_KEY = os.environ["DJANGO_KEY"]
 ALLOWED_HOSTS = [os.environ["DOMAIN"]]
 # Traefik ends TLS. If Django took a request for plain HTTP, its check against CSRF would refuse it.
 SECURE_PROXY_SSL_HEADER = ("HTTP_X_FORWARDED_PROTO", "https")
-INSTALLED_APPS = ["bookshop"]
+INSTALLED_APPS = ["bookshop", "quorate.django"]
 ROOT_URLCONF = "bookshop.urls"
 TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True}]
 
@@ -23,7 +23,8 @@ DATABASES = {
 TASKS = {
     "default": {
         "BACKEND": "quorate.django.QuorateBackend",
-        "OPTIONS": {"token": os.environ["SHOP_TOKEN"]},
+        # The prefix keeps other projects on the cluster from running this project's tasks.
+        "OPTIONS": {"prefix": "bookshop", "token": os.environ["SHOP_TOKEN"]},
     }
 }
 

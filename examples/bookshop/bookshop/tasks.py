@@ -43,7 +43,7 @@ def publish_newsletter(number):
     def submit(email):
         # Django's `enqueue` takes no id, so it would create a second task.
         default_task_backend.client.submit(
-            send_newsletter.module_path,
+            default_task_backend.get_handler_name(send_newsletter),
             {"args": [number, email]},
             id=f"newsletter-{number}-{sha256(email.encode()).hexdigest()}",
             queue=send_newsletter.queue_name,

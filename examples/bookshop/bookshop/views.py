@@ -31,7 +31,7 @@ def place_order(request):
         return render(request, "order.html", {"form": form}, status=400)
     data = form.cleaned_data
     fields = {"email": data["email"], "book": data["book"], "cents": PRICES[data["book"]]}
-    # There is no transaction around this view, so the row is committed before its tasks exist.
+    # Unlike `enqueue`, `client.submit` does not wait for a commit, so this view has no transaction.
     order, _ = Order.objects.get_or_create(id=data["id"], defaults=fields)
     if data["newsletter"]:
         Reader.objects.get_or_create(email=order.email)

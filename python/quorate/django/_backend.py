@@ -1,9 +1,13 @@
 from __future__ import annotations
 
 import functools
+import json
+import re
+import uuid
 from typing import Any
 
 from asgiref.sync import sync_to_async
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.tasks import DEFAULT_TASK_QUEUE_NAME
 from django.tasks.backends.base import BaseTaskBackend
@@ -11,20 +15,44 @@ from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
-from ..client import QuorateClient, QuorateError
+from .._json import encode_json
+from ..client import QuorateClient, QuorateError, task_request
+from ._commits import Submit, defer_to_commit
 from ._discovery import find_task
 from ._results import BACKEND_HEADER, PRIORITY_HEADER, changed, create_result, to_result
 
-_OPTIONS = ("managers", "token", "request_timeout", "defaults", "tasks")
+_OPTIONS = (
+    "managers",
+    "token",
+    "request_timeout",
+    "defaults",
+    "tasks",
+    "prefix",
+    "old_prefixes",
+    "enqueue_on_commit",
+    "skip_apps",
+)
+# A view must be able to catch the error before gunicorn ends its process, which happens after 30 s.
+_REQUEST_TIMEOUT_SECONDS = 10
+_PREFIX = re.compile(r"([A-Za-z0-9][A-Za-z0-9._-]*)?")
 
 # Django creates a backend for each thread, and under ASGI for each request.
 _get_client = functools.cache(QuorateClient)
 
 
-class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
-    """Its OPTIONS are the arguments of QuorateClient, and two with TaskOptions.
+def _to_name(prefix: str, path: str) -> str:
+    return f"{prefix}:{path}" if prefix else path
 
-    `defaults` applies to all tasks. `tasks` has options for single ones, by their paths.
+
+class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
+    """Its OPTIONS are these. An unknown or malformed option raises ImproperlyConfigured.
+
+    managers, token, request_timeout   the arguments of QuorateClient, but the timeout is 10 s by default
+    defaults, tasks     TaskOptions for all tasks, and for single tasks by their paths
+    prefix              keeps the handlers of this project apart from those of other projects
+    old_prefixes        earlier prefixes, whose tasks still run. "" stands for names without a prefix
+    enqueue_on_commit   False submits at once, even inside a transaction
+    skip_apps           the installed apps whose module `tasks` must not be imported
     """
 
     supports_defer = True
@@ -36,6 +64,17 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
         super().__init__(alias, params)
         for name in self.options.keys() - _OPTIONS:
             raise ImproperlyConfigured(f"TASKS[{alias!r}] has no option {name!r}, only {', '.join(_OPTIONS)}")
+        for name in "old_prefixes", "skip_apps":
+            if not isinstance(self.options.get(name, []), (list, tuple)):
+                raise ImproperlyConfigured(f"the option {name!r} of TASKS[{alias!r}] must be a list")
+        self._enqueues_on_commit = self.options.get("enqueue_on_commit", True)
+        self._prefixes = [self.options.get("prefix") or "", *self.options.get("old_prefixes", [])]
+        for prefix in self._prefixes:
+            if not (isinstance(prefix, str) and _PREFIX.fullmatch(prefix)):
+                raise ImproperlyConfigured(
+                    f"TASKS[{alias!r}] has the prefix {prefix!r}. A prefix must begin with a letter or a "
+                    "digit, and can also contain dots, hyphens and underscores"
+                )
 
     @property
     def client(self) -> QuorateClient:
@@ -44,35 +83,68 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
         return _get_client(
             tuple(managers) if isinstance(managers, list) else managers,
             self.options.get("token"),
-            request_timeout=self.options.get("request_timeout", 30),
+            request_timeout=self.options.get("request_timeout", _REQUEST_TIMEOUT_SECONDS),
         )
 
+    def get_handler_name(self, task: Any) -> str:
+        """The name under which `client.submit`, schedules and other languages reach a `@task`."""
+        return _to_name(self._prefixes[0], task.module_path)
+
+    def list_handler_names(self, task: Any) -> list[str]:
+        """The names under which workers offer a `@task`: the current one, then those of `old_prefixes`."""
+        return [_to_name(each, task.module_path) for each in self._prefixes]
+
+    def check(self, **kwargs: Any) -> list[Any]:
+        """Django's system checks: warns with quorate.W001 if there is no prefix."""
+        if self._prefixes[0]:
+            return []
+        return [
+            checks.Warning(
+                f"TASKS[{self.alias!r}] has no prefix. If another project on the same cluster uses one of "
+                "this project's packages, such as Wagtail, each project will run tasks of the other.",
+                hint='Add "prefix": "NAME" to its OPTIONS. If the project already has waiting tasks or '
+                'schedules, also add "old_prefixes": [""]. See "Add a prefix" in docs/guides/django.md.',
+                id="quorate.W001",
+            )
+        ]
+
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Returns when the cluster has the task on disk. Raises what QuorateClient.submit does."""
-        result = self._submit(task, args, kwargs)
-        task_enqueued.send(type(self), task_result=result)
-        return result
+        """Returns when the cluster has the task on disk. Raises what QuorateClient.submit does.
+
+        Inside `transaction.atomic` it only checks the arguments, and returns a result that has its id. The
+        task is submitted when the transaction commits, and the commit raises the errors of the submit.
+        """
+        submit = self._prepare(task, args, kwargs)
+        if not (self._enqueues_on_commit and defer_to_commit(submit)):
+            submit.send()
+            submit.announce()
+        return submit.result
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Unlike Django's default, it leaves the thread of the async ORM free during a failover."""
-        result = await sync_to_async(self._submit, thread_sensitive=False)(task, args, kwargs)
-        await task_enqueued.asend(type(self), task_result=result)
-        return result
+        submit = self._prepare(task, args, kwargs)
+        # Only the thread of the ORM can see its transactions.
+        if not (self._enqueues_on_commit and await sync_to_async(defer_to_commit)(submit)):
+            await sync_to_async(submit.send, thread_sensitive=False)()
+            await task_enqueued.asend(type(self), task_result=submit.result)
+        return submit.result
 
     def get_result(self, result_id: str) -> Any:
-        """Raises TaskResultDoesNotExist, also once the cluster no longer keeps the task."""
+        """Raises TaskResultDoesNotExist, also before the commit and after the task's retention."""
         try:
             stored = self.client.get(result_id)
         except QuorateError as error:
             if error.code in ("taskNotFound", "invalidRequest"):
                 raise TaskResultDoesNotExist(result_id) from error
             raise
-        definition = find_task((stored.fields["run"] or {}).get("name", ""))
+        prefix, _, path = (stored.fields["run"] or {}).get("name", "").rpartition(":")
+        definition = find_task(path) if prefix in self._prefixes else None
         if definition is None:
             raise TaskResultDoesNotExist(result_id)
         return to_result(definition, self.alias, stored)
 
-    def _submit(self, task: Any, args: Any, kwargs: Any) -> Any:
+    def _prepare(self, task: Any, args: Any, kwargs: Any) -> Submit:
+        """Raises for bad arguments and options now, while a transaction can still be rolled back."""
         self.validate_task(task)
         # Django checks here that the arguments are JSON.
         result = create_result(changed(task, backend=self.alias), "", args, kwargs)
@@ -90,5 +162,20 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
         own = {BACKEND_HEADER: self.alias, PRIORITY_HEADER: str(options.get("priority") or 0)}
         options["headers"] = {**options.get("headers", {}), **own}
         input = {"args": result.args, "kwargs": result.kwargs}
-        id = self.client.submit(task.module_path, input, **options).id
-        return changed(result, id=id, enqueued_at=timezone.now())
+        request = task_request(self.get_handler_name(task), input, **options)
+        result = changed(result, id=request.setdefault("id", str(uuid.uuid4())))
+        try:
+            # A copy, so that a later change to the result's arguments does not reach the task.
+            body = json.loads(encode_json(request))
+        except (TypeError, ValueError) as error:
+            raise QuorateError(
+                f"the request cannot be written as JSON: {error}", code="invalidRequest"
+            ) from None
+        client = self.client
+
+        def send() -> None:
+            # The caller may already hold the result. A unique key can lead to the id of an earlier task.
+            object.__setattr__(result, "id", client._submit("submitTask", body).id)
+            object.__setattr__(result, "enqueued_at", timezone.now())
+
+        return Submit(result, client, send, lambda: task_enqueued.send(type(self), task_result=result))

@@ -6,18 +6,35 @@ import sys
 from importlib import import_module
 from typing import Any
 
+from django.apps import apps
 from django.conf import settings
 from django.tasks import Task
-from django.utils.module_loading import autodiscover_modules
+from django.utils.module_loading import module_has_submodule
 
 _known: dict[str, Any] = {}
 
 
 def import_project() -> None:
     """Imports `tasks` of each app, and the views with whatever they enqueue."""
-    autodiscover_modules("tasks")
+    skipped = {
+        app for each in settings.TASKS.values() for app in each.get("OPTIONS", {}).get("skip_apps", ())
+    }
+    for app in apps.get_app_configs():
+        if skipped.isdisjoint((app.name, app.label)) and module_has_submodule(app.module, "tasks"):
+            _import_tasks(app.name)
     if isinstance(urls := getattr(settings, "ROOT_URLCONF", None), str):
         import_module(urls)
+
+
+def _import_tasks(app: str) -> None:
+    """An error ends the worker, because that is what rolls a broken deploy back."""
+    try:
+        import_module(f"{app}.tasks")
+    except Exception as error:
+        raise ImportError(
+            f"the tasks of the app {app} cannot be imported ({type(error).__name__}: {error}). If they were "
+            f'written for another queue, add "skip_apps": ["{app}"] to the OPTIONS in TASKS'
+        ) from error
 
 
 def list_tasks() -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import socket
+import sys
 import traceback
 from typing import Any
 
@@ -24,15 +25,22 @@ from ._results import BACKEND_HEADER, PRIORITY_HEADER, changed, create_result, p
 
 def register_tasks(discovers: bool) -> None:
     """Includes the tasks of other backends, which `using(backend=...)` can send here."""
-    backends = {each.alias: type(each) for each in task_backends.all() if isinstance(each, QuorateBackend)}
+    backends = {each.alias: each for each in task_backends.all() if isinstance(each, QuorateBackend)}
     if not backends:
         return
     if discovers:
         import_project()
-    for path, task in list_tasks().items():
-        runner = _Runner(task, backends)
+    classes = {alias: type(each) for alias, each in backends.items()}
+    for task in list_tasks().values():
+        runner = _Runner(task, classes)
         function = runner.run_async if inspect.iscoroutinefunction(task.func) else runner.run
-        registry.add(path, Handler(function, qualifies_errors=True))
+        for name in sorted({name for each in backends.values() for name in each.list_handler_names(task)}):
+            registry.add(name, Handler(function, qualifies_errors=True))
+    # A worker runs no system checks, and `manage.py check` may not have imported django.tasks in time.
+    for backend in backends.values():
+        for warning in backend.check():
+            if not warning.is_silenced():
+                print(warning, file=sys.stderr)
 
 
 class _Runner:

@@ -1,0 +1,141 @@
+"""Holds a submit back until the open transactions have committed.
+
+Wagtail enqueues from `post_save`, inside the transaction that saves a page. A task that starts at once
+reads the old row, and it also runs if the transaction is rolled back. So a submit registers an
+`on_commit` hook with each database that has an open transaction, and the last hook to run submits.
+Django drops a hook when its transaction or savepoint is rolled back, and the task is then never submitted.
+
+After a commit, no task may get lost in silence. But Django skips all remaining hooks when one raises,
+and has no public way to learn of that. So the hooks of a commit run inside `_run_hooks`:
+
+  a submit fails            it is logged, the other hooks run, and the commit then raises the first error
+  the cluster is down       the remaining tasks are logged without a try, so a view waits only once
+  another's hook raises     the tasks behind that hook are still submitted
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from django.db import connections
+
+from ..client import QuorateClient, QuorateError
+
+logger = logging.getLogger("quorate.django")
+
+_OUTAGE_CODES = ("noLeader", "outcomeUnknown", "overloaded")
+
+
+@dataclass
+class Submit:
+    """A task whose arguments have been checked."""
+
+    result: Any
+    client: QuorateClient
+    send: Callable[[], None]
+    announce: Callable[[], None]
+    """Sends Django's signal. Its error does not mean that the task is lost."""
+    open_transactions: int = 0
+
+
+@dataclass
+class _Commit:
+    errors: list[Exception] = field(default_factory=list)
+    outages: dict[QuorateClient, Exception] = field(default_factory=dict)
+
+
+class _Hook:
+    def __init__(self, submit: Submit) -> None:
+        self.submit = submit
+        self.has_run = False
+        self.commit: _Commit | None = None
+        """None if a test runs the hook, as `captureOnCommitCallbacks` does."""
+
+    def __call__(self) -> None:
+        if self.has_run:
+            return
+        self.has_run = True
+        self.submit.open_transactions -= 1
+        if self.submit.open_transactions > 0:
+            return
+        commit = self.commit or _Commit()
+        try:
+            _send(self.submit, commit)
+        except Exception as error:
+            if self.commit is None:
+                raise
+            commit.errors.append(error)
+
+
+def defer_to_commit(submit: Submit) -> bool:
+    """Returns False if this thread has no open transaction, so that the caller must submit now."""
+    # Without autocommit, the end of an atomic block commits nothing, and Django may never run the hooks.
+    databases = [
+        each
+        for each in connections.all(initialized_only=True)
+        if each.in_atomic_block and each.commit_on_exit
+    ]
+    submit.open_transactions = len(databases)
+    for database in databases:
+        _wrap_hooks(database)
+        database.on_commit(_Hook(submit))
+    return bool(databases)
+
+
+def _wrap_hooks(database: Any) -> None:
+    if not getattr(database, "_quorate_wraps_hooks", False):
+        run_all = database.run_and_clear_commit_hooks
+        database.run_and_clear_commit_hooks = lambda: _run_hooks(database, run_all)
+        database._quorate_wraps_hooks = True
+
+
+def _run_hooks(database: Any, run_all: Callable[[], None]) -> None:
+    commit = _Commit()
+    hooks = [each for _, each, *_ in database.run_on_commit if isinstance(each, _Hook)]
+    for hook in hooks:
+        hook.commit = commit
+    try:
+        try:
+            run_all()
+        except Exception:
+            for hook in hooks:
+                hook()
+            raise
+    except BaseException as error:
+        # Hooks are left only if the process is ending, for example because gunicorn has timed it out.
+        for hook in hooks:
+            if not hook.has_run:
+                _log_loss(hook.submit, error, was_tried=False)
+        raise
+    if commit.errors:
+        raise commit.errors[0]
+
+
+def _send(submit: Submit, commit: _Commit) -> None:
+    if outage := commit.outages.get(submit.client):
+        _log_loss(submit, outage, was_tried=False)
+        return
+    try:
+        submit.send()
+    except BaseException as error:
+        _log_loss(submit, error, was_tried=True)
+        if isinstance(error, QuorateError) and error.code in _OUTAGE_CODES:
+            commit.outages[submit.client] = error
+        raise
+    submit.announce()
+
+
+def _log_loss(submit: Submit, error: BaseException, *, was_tried: bool) -> None:
+    is_unknown = was_tried and (not isinstance(error, QuorateError) or error.code == "outcomeUnknown")
+    # The arguments may be confidential, so only a handler that asks for the result gets them.
+    logger.error(
+        "Task %s (id %s) %s, although its transaction has committed: %r",
+        submit.result.task.module_path,
+        submit.result.id,
+        "may not have been submitted" if is_unknown else "was not submitted",
+        error,
+        extra={"task_result": submit.result},
+    )

@@ -117,7 +117,7 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
     const worker = new Worker({ managers: ['http://127.0.0.1:1'], ...options });
     worker.start().catch(() => {});
     process.once('worker', () => worker.close().then(() => {
-      const late = fs.readdirSync('.').filter((name) => /^(docker|tar-stream)|pl.json$/.test(name));
+      const late = fs.readdirSync('.').filter((name) => /(docker|tar-stream)[.]|pl.json$/.test(name));
       console.log(late.length >= 2, late.filter((name) => !require.cache[path.resolve(name)]));
     }));`;
   const options = {

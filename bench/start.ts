@@ -1,80 +1,94 @@
 /**
- * The CPU time of short CLI commands relative to `node -e 0`, measured alternately. The commands
- * run against a cluster of three. `node dist/bench/start.js [--rounds 40]`
+ * How long a start takes, beside the build in `--base`: an embedded agent up to its first result,
+ * and the CPU time of `quorate status` over that of `node -e 0`. Each is measured with the code
+ * cache, and without it, as at the first start after an installation. The sides alternate.
+ * `node dist/bench/start.js --base CLONE [--rounds 9] [--node 24]`
  */
-import { spawn } from 'node:child_process';
-import { join } from 'node:path';
+import { execFileSync } from 'node:child_process';
+import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
+import { startAgent } from '../src/agent/index.js';
+import { fetchNode } from '../test/install/fetch-node.js';
 import { packageRoot } from '../test/package-root.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread } from './support/report.js';
+import { remove, temporary } from './support/processes.js';
+import { printTable, ratios, series, spread, writeResult } from './support/report.js';
 
-const { values } = parseArgs({ options: { rounds: { type: 'string', default: '40' } } });
+const { values } = parseArgs({
+  options: {
+    rounds: { type: 'string', default: '9' },
+    base: { type: 'string' },
+    node: { type: 'string' },
+  },
+});
 const rounds = Number(values.rounds);
-const main = join(packageRoot(), 'dist/bin/quorate.js');
-
-/**
- * Each command with its maximum allowed ratio. The submit comes first, so that there is something
- * to list.
- */
-const COMMANDS: readonly { readonly args: readonly string[]; readonly most: number }[] = [
-  { args: ['submit', '--', 'true'], most: 2.5 },
-  { args: ['--version'], most: 1.3 },
-  { args: ['--help'], most: 1.3 },
-  { args: ['status'], most: 2.5 },
-  { args: ['tasks'], most: 2.5 },
-  { args: ['nodes'], most: 2.5 },
+if (values.base === undefined) throw new Error('give --base, or run make bench NAME=start');
+const bin =
+  values.node === undefined ? resolve(process.execPath, '..') : fetchNode(Number(values.node));
+if (bin === null) throw new Error(`npm could not fetch Node.js ${values.node}`);
+const node = join(bin, 'node');
+// Nothing is inherited, because a variable such as NODE_EXTRA_CA_CERTS slows down every start.
+const SIDES = [
+  { build: packageRoot(), env: {} },
+  { build: packageRoot(), env: { NODE_DISABLE_COMPILE_CACHE: '1' } },
+  { build: resolve(values.base), env: {} },
 ];
+const APPLICATION = `
+  const { startAgent } = await import(process.argv[1] + '/dist/lib/agent.js');
+  const agent = await startAgent({ dataDir: process.argv[2], handlers: { one: () => 1 } });
+  await agent.client.run('one', null);
+  console.log(performance.now());
+  await agent.close();`;
 
-const cluster = await QuorateProcesses.start({ managers: 3 });
-const env = { ...process.env, QUORATE_MANAGERS: cluster.addresses.join(',') };
-
-/**
- * User plus system time from the shell's `time`, which has millisecond resolution. /proc has only
- * 10 ms.
- */
-async function getCpuMs(args: readonly string[]): Promise<number> {
-  const script = 'TIMEFORMAT="%3U %3S"; time "$@" >/dev/null 2>&1';
-  const child = spawn('bash', ['-c', script, 'time', process.execPath, ...args], {
-    env,
-    stdio: ['ignore', 'ignore', 'pipe'],
-  });
-  let reported = '';
-  child.stderr.on('data', (chunk: Buffer) => {
-    reported += chunk.toString();
-  });
-  const code = await new Promise((resolve) => child.once('close', resolve));
-  const [user, system] = reported.trim().split(' ').map(Number);
-  if (code !== 0 || user === undefined || system === undefined)
-    throw new Error(`node ${args.join(' ')} ended with ${code}: ${reported}`);
-  return (user + system) * 1000;
+function measureAgentMs(build: string, env: NodeJS.ProcessEnv, dataDir: string): number {
+  const args = ['--input-type=module', '-e', APPLICATION, build, dataDir];
+  return Number(execFileSync(node, args, { env, encoding: 'utf8' }));
 }
 
-const bare: number[] = [];
-const samples = COMMANDS.map((): number[] => []);
+function measureCpuMs(env: NodeJS.ProcessEnv, ...args: string[]): number {
+  const script = 'TIMEFORMAT="%U %S"; { time "$@" >/dev/null; } 2>&1';
+  const times = execFileSync('/bin/bash', ['-c', script, 'time', node, ...args], { env });
+  const [user = 0, system = 0] = times.toString().split(' ').map(Number);
+  return 1000 * (user + system);
+}
+
+const directory = temporary('start');
+const agent = await startAgent({ dataDir: join(directory, 'asked') });
+const perSide = (): number[][] => SIDES.map(() => []);
+const [created, restarted, status, empty] = [perSide(), perSide(), perSide(), [] as number[]];
 try {
-  for (let round = 0; round < rounds; round += 1) {
-    progress(`round ${round + 1} of ${rounds}`);
-    bare.push(await getCpuMs(['-e', '0']));
-    for (const [at, { args }] of COMMANDS.entries())
-      samples[at]?.push(await getCpuMs([main, ...args]));
+  // Round 0 fills the caches.
+  for (let round = 0; round <= rounds; round++) {
+    const keep = (samples: number[] | undefined, value: number) => round && samples?.push(value);
+    keep(empty, measureCpuMs({}, '-e', '0'));
+    for (const [side, { build, env }] of SIDES.entries()) {
+      const dataDir = join(directory, `${round}-${side}`);
+      keep(created[side], measureAgentMs(build, env, dataDir));
+      keep(restarted[side], measureAgentMs(build, env, dataDir));
+      const command = [join(build, 'dist/bin/quorate.js'), 'status', '--managers'];
+      keep(status[side], measureCpuMs(env, ...command, join(directory, 'asked')));
+    }
   }
 } finally {
-  await cluster.stop();
+  await agent.close();
+  remove(directory);
 }
 
-const results = COMMANDS.map(({ args, most }, at) => {
-  const cpuMs = series(samples[at] ?? []);
-  return { command: `quorate ${args.join(' ')}`, most, cpuMs, ratio: ratios(cpuMs.samples, bare) };
+const compare = (figure: string, [own = [], uncached = [], base = []]: number[][]) => ({
+  figure,
+  quorate: series(own),
+  overBase: ratios(own, base),
+  uncachedOverBase: ratios(uncached, base),
 });
+const overEmpty = status.map((cpuMs) => cpuMs.map((ms, round) => ms / (empty[round] as number)));
+const rows = [
+  compare('first result in a new directory, ms', created),
+  compare('first result after a restart, ms', restarted),
+  compare('CPU of `quorate status` over `node -e 0`', overEmpty),
+];
+const release = values.node ?? process.versions.node.split('.')[0];
 printTable(
-  `CPU time of a command (median of ${rounds}, lowest .. highest); node -e 0 takes ${spread(series(bare))} ms`,
-  ['command', 'ms', 'times node -e 0', 'at most'],
-  results.map(({ command, most, cpuMs, ratio }) => [
-    command,
-    spread(cpuMs),
-    spread(ratio),
-    String(most),
-  ]),
+  `Starts on Node.js ${release}, median (lowest .. highest) of ${rounds} interleaved rounds`,
+  ['', 'Quorate', 'over base', 'without the cache, over base'],
+  rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
 );
-if (results.some(({ ratio, most }) => ratio.median > most)) process.exitCode = 1;
+writeResult(`start-node${release}`, { rounds, rows });

@@ -252,6 +252,7 @@ export class QuorateClient<
     input: InputOf<HandlerMap, Name>,
     options: ScheduleOptions,
   ): Promise<ScheduleView> {
+    checkScheduleOptions(options);
     const given = Object.entries(options).filter(([, value]) => value !== undefined);
     const args = Object.fromEntries(given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)));
     const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
@@ -397,6 +398,35 @@ export class QuorateClient<
       this.#idSeq = this.#random.uint32() >>> 2;
     } else this.#idSeq++;
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
+  }
+}
+
+/** The names that other schedulers use for two options of a schedule. */
+const SCHEDULE_SYNONYMS = new Map([
+  ['tz', 'timezone'],
+  ['pattern', 'cron'],
+]);
+
+/**
+ * `schedule` passes every option that is not the schedule's own to the task. So the manager would
+ * answer a misspelt `timeZone` with the options of a task, among which the right name is missing.
+ */
+function checkScheduleOptions(options: unknown): void {
+  if (!isOptions(options))
+    throw new QuorateError(
+      'invalidRequest',
+      "schedule: the options are missing. They are the fourth argument, after the handler's input, so pass null if there is no input: schedule('nightly', 'report', null, { cron: '0 2 * * *' })",
+    );
+  for (const name of Object.keys(options)) {
+    const plain = name.toLowerCase().replace(/[^a-z]/g, '');
+    const meant = Object.keys(SCHEDULE_ROWS).find(
+      (each) => each.toLowerCase() === (SCHEDULE_SYNONYMS.get(plain) ?? plain),
+    );
+    if (meant !== undefined && meant !== name)
+      throw new QuorateError(
+        'invalidRequest',
+        `schedule: unknown option '${name}'; did you mean ${meant}?`,
+      );
   }
 }
 

@@ -125,7 +125,7 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/operations/metrics.md')
       promtool(t, ['check', 'config', '--syntax-only', file]);
-    else if (/^services:/m.test(text)) {
+    else if (/^(services|queues):/m.test(text)) {
       const { content } = new DefinitionFile(file, { variables: {}, schema: ManifestSchema });
       t.ok(Compile(ManifestSchema).Check(content), page);
     } else await t.resolves(terminal.run('quorate config check example.yaml'), page);

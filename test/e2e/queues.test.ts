@@ -71,7 +71,10 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   });
   t.match(await client.queues.get('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
-  await cli('queues pause mail');
+  const typo = await cluster.cli('queues', 'pause', 'maill');
+  t.match(typo.stderr, /^warning: the queue maill has no tasks.* Did you mean mail\?/);
+  await cli('queues resume maill');
+  t.equal((await cluster.cli('queues', 'pause', 'mail')).stderr, '');
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
   t.match(await cli('tasks --queue mail --pending-reason paused'), /^a +/m);
   t.match(

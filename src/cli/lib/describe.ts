@@ -141,6 +141,12 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
       'waits',
       `until ${formatTime(dueAt)}: ${formatDuration(dueAt - wallMs)} more before ${task.pendingReason === 'suspended' ? 'it continues' : 'the next attempt'}`,
     ]);
+  const startedAt = task.state === 'running' ? task.attempts.at(-1)?.startedAt : null;
+  if (startedAt != null)
+    rows.push([
+      'running',
+      `for ${formatDuration(Math.max(0, wallMs - startedAt))}, since ${formatTime(startedAt)}`,
+    ]);
   if (task.finishedAt !== null)
     rows.push([
       'finished',

@@ -75,6 +75,17 @@ export function matches(filter: TaskQuery, task: Task, read: TextReader): boolea
   return Object.hasOwn(labels, label.name) && labels[label.name] === label.value;
 }
 
+/**
+ * Inputs and results are stored without spaces, but shown with them. For a search text that looks
+ * like a part of JSON, such as `"userId": 17`, this returns the stored form, `"userId":17`.
+ */
+export function compactJson(text: string): string {
+  if (!text.includes('":')) return text;
+  // The text may begin in the middle of a name.
+  const [head = ''] = /^[^"]*"(?=:)/.exec(text) ?? [];
+  return head + text.slice(head.length).replace(/("(?:[^"\\]|\\.)*"?)|\s+/g, '$1');
+}
+
 /** Does not search the environment, which may hold secrets that the caller may not read. */
 export function containsText(
   task: FullTask,

@@ -66,7 +66,7 @@ export function explain(
     id,
     state: task.status.state,
     pendingReason: findPendingReason(state, id, nowMs, null),
-    summary: stateSummary(task),
+    summary: stateSummary(task, nowMs),
     unblock: [],
     facts: [
       ...describeUndo(task),
@@ -275,7 +275,7 @@ const only =
 /** Whether the capacity of the node is unknown, because its worker was stopped. */
 const unknownSize = ({ node }: Verdict): boolean => node.state === 'lost' && hasNoCapacity(node);
 
-function stateSummary(task: Task): string {
+function stateSummary(task: Task, nowMs: number): string {
   const last = task.status.attempts.at(-1);
   const tries = `attempt ${task.status.attempt} of ${attemptLimit(task)}`;
   if (task.status.revocation !== null)
@@ -292,7 +292,7 @@ function stateSummary(task: Task): string {
     case 'assigned':
       return `Assigned to node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch}); the worker has not reported a start yet${stopNote}.`;
     case 'running':
-      return `Running on node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch})${stopNote}.`;
+      return `Running on node ${task.status.nodeId} for ${formatDuration(Math.max(0, nowMs - (last?.startedAt ?? nowMs)))} (${tries}, epoch ${task.status.epoch})${stopNote}.`;
     case 'succeeded':
       return `Succeeded on node ${task.status.nodeId} (${tries}).`;
     case 'failed':

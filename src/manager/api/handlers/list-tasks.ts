@@ -18,6 +18,7 @@ import {
 } from '../../../model/model.js';
 import type { PayloadReader } from '../../../model/payload.js';
 import {
+  compactJson,
   containsText,
   filterHashes,
   matches,
@@ -208,9 +209,11 @@ class Page<View extends AnyView = AnyView> {
     if (fingerprint !== undefined && !filter.isRetrying && !isRootFailure(task)) return;
     if (filter.text !== null) {
       this.#searchedBytes += expandedBytes(task);
-      const { text } = filter;
-      if (!containsText(read(), text, (payload) => payloadContains(readPayload(payload), text)))
-        return;
+      const full = read();
+      const isFound = (text: string): boolean =>
+        containsText(full, text, (payload) => payloadContains(readPayload(payload), text));
+      const compact = compactJson(filter.text);
+      if (!isFound(filter.text) && (compact === filter.text || !isFound(compact))) return;
     }
     if (fingerprint !== undefined) {
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);

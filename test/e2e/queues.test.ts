@@ -85,7 +85,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   await client.cancel((await client.submit('mail', null)).id);
   t.match(
     await cli('queues mail --history 24h'),
-    /^FROM \(15m EACH\) +SUCCEEDED.*\d +[1-9]\d*\n$/s,
+    /^FROM \(15m EACH\) +SUCCEEDED.*CANCELLED +FAILED ATTEMPTS\n.*\d +[1-9]\d* +0\n$/s,
   );
 });
 

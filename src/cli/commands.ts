@@ -189,6 +189,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   ],
   'Set up a cluster:': [
     {
+      name: 'cluster',
+      summary: 'install, grow or upgrade a cluster over SSH',
+      load: () => import('./commands/cluster.js'),
+    },
+    {
       name: 'init',
       summary: 'prepare a manager that bootstraps a new cluster',
       load: () => import('./commands/init.js'),

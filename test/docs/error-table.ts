@@ -478,6 +478,26 @@ export const ERRORS: Record<CliCode, Entry> = {
     '`restore --take-over` or `recover` would replace a cluster that still has a quorum',
     'Stop its managers, or make a [drill](../operations/backup.md#drills)',
   ],
+  planRefused: [
+    'cli',
+    '`quorate cluster` has found a machine that is not ready, or a change that would be unsafe',
+    'Do what the message says, and run the command again. See [the safety rules](../operations/install.md#what-the-command-refuses)',
+  ],
+  clusterLocked: [
+    'cli',
+    'Another run of `quorate cluster` is changing these machines, or this run has lost its lock',
+    'Run the command again when the other run has ended. A lock never has to be removed by hand',
+  ],
+  machineFailed: [
+    'cli',
+    'A step of `quorate cluster` has failed on a machine, or the machine did not become healthy',
+    'Read the output in the message, correct the cause, and run the command again',
+  ],
+  releaseUnavailable: [
+    'cli',
+    '`quorate cluster` could not download the package, its dependencies or Node.js',
+    'Check your connection, or [name local files](../operations/install.md#without-internet-access)',
+  ],
   backupFormat: [
     'startup',
     'The backup has a format that this release cannot read',

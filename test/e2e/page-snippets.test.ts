@@ -7,6 +7,8 @@ import { join } from 'node:path';
 import { transformSync } from 'esbuild';
 import { Compile } from 'typebox/compile';
 import t from '../exact-tap.js';
+import { listKnownSettings } from '../../src/cli/commands/cluster.js';
+import { readClusterFile } from '../../src/cli/lib/cluster/file.js';
 import { DefinitionFile } from '../../src/cli/lib/config/definition-file.js';
 import { ManifestSchema } from '../../src/protocol/schemas/services.js';
 import { isStackPage } from '../doc-pages.js';
@@ -125,6 +127,7 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
     writeFileSync(file, text.replace(/\/(var\/lib|etc)\/quorate\b/g, terminal.home));
     if (page === 'docs/operations/metrics.md')
       promtool(t, ['check', 'config', '--syntax-only', file]);
+    else if (/^machines:/m.test(text)) t.ok(readClusterFile(file, await listKnownSettings()), page);
     else if (/^(services|queues):/m.test(text)) {
       const { content } = new DefinitionFile(file, { variables: {}, schema: ManifestSchema });
       t.ok(Compile(ManifestSchema).Check(content), page);

@@ -127,6 +127,16 @@ export const PARTS: readonly Part[] = [
     ],
   },
   {
+    name: 'cluster-apply',
+    what: 'a cluster on machines with systemd is created, grown, wiped, upgraded and rebooted by quorate cluster apply; and installed without SSH',
+    args: [
+      ...TEST,
+      '--test-concurrency=1',
+      'dist/test/machines/lifecycle.long.js',
+      'dist/test/machines/install.long.js',
+    ],
+  },
+  {
     name: 'storage-kill',
     what: `a writing process is killed ${size(40, 100)} times and its storage reopened`,
     args: ['dist/test/chaos/storage-kill.js', size(40, 100)],

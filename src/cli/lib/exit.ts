@@ -55,7 +55,7 @@ export function toExitCode(error: unknown): number {
   if (error instanceof UsageError) return EXIT.usage;
   if (!(error instanceof QuorateError)) {
     const code = toErrorCode(error);
-    if (code === 'clusterRunning') return EXIT.conflict;
+    if (code === 'clusterRunning' || code === 'clusterLocked') return EXIT.conflict;
     return NO_RESTART_CODES.has(code)
       ? EXIT.out
       : code === 'invalidConfig'
@@ -101,6 +101,10 @@ const OWN_CODES = [
   'devFailed',
   'clusterRunning',
   'clusterExists',
+  'planRefused',
+  'clusterLocked',
+  'machineFailed',
+  'releaseUnavailable',
   'stopTimeout',
   'outputFailed',
   'systemError',

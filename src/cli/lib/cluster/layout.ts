@@ -1,0 +1,43 @@
+/** Where an installation keeps its files on a machine, and which ports it uses. */
+
+export const ROLES = ['agent', 'manager', 'worker'] as const;
+export type Role = (typeof ROLES)[number];
+
+export const runsManager = ({ role }: { readonly role: Role }): boolean => role !== 'worker';
+export const runsWorker = ({ role }: { readonly role: Role }): boolean => role !== 'manager';
+
+export const API_PORT = 7101;
+export const PEER_PORT = 7201;
+export const METRICS_PORT = 9464;
+
+export const ROOT = '/opt/quorate';
+/** One directory for each release. A directory gets its name only when it is complete. */
+export const RELEASES = `${ROOT}/releases`;
+/** One directory for each build of Node.js. Releases link to them. */
+export const RUNTIMES = `${ROOT}/runtimes`;
+/** The link to the release that the unit will start. */
+export const CURRENT = `${ROOT}/current`;
+/** Exists from before a change until the machine is healthy again. It holds a `Rollback`. */
+export const ROLLBACK = `${ROOT}/rollback`;
+/** The checksum of the last `prepare` script that has succeeded. */
+export const PREPARED = `${ROOT}/prepared`;
+/** Exists on the first manager until a run has finished the creation of the cluster. */
+export const CREATING = `${ROOT}/creating`;
+export const DATA_ROOT = '/var/lib/quorate';
+/** The `MachineRecord` is kept twice, because the system or the data can be wiped alone. */
+export const RECORDS = [`${ROOT}/machine.json`, `${DATA_ROOT}/machine.json`] as const;
+export const JOIN_TOKEN = '/etc/quorate/join-token';
+/** The unit writes its release and its settings here at each start. */
+export const STARTED = '/run/quorate-cluster.started';
+/** The run that may change the machine holds this lock, and writes its name into `HOLDER`. */
+export const LOCK = '/run/quorate-cluster.lock';
+export const HOLDER = '/run/quorate-cluster.holder';
+/** Each script that changes the machine holds this lock, also if its run has been killed. */
+export const BUSY = '/run/quorate-cluster.busy';
+
+export const getUnit = (role: Role): string => `quorate-${role}.service`;
+export const getDataDir = (role: Role): string => `${DATA_ROOT}/${role}`;
+export const getSettingsFile = (role: Role): string => `/etc/quorate/${role}.yaml`;
+
+export const formatAddress = (host: string, port: number): string =>
+  `${host.includes(':') ? `[${host}]` : host}:${port}`;

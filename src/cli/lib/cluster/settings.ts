@@ -1,0 +1,74 @@
+/** The files that a machine gets from cluster.yaml. The same input always gives the same text. */
+import type { Machine, SettingValue } from './file.js';
+import {
+  API_PORT,
+  CURRENT,
+  formatAddress,
+  getSettingsFile,
+  JOIN_TOKEN,
+  METRICS_PORT,
+  type Role,
+  runsManager,
+  runsWorker,
+  STARTED,
+} from './layout.js';
+
+const HEADER = '# Written by quorate cluster. Change cluster.yaml instead of this file.\n';
+
+export const getApiUrl = ({ address }: Machine): string =>
+  `https://${formatAddress(address, API_PORT)}`;
+
+/** The text of /etc/quorate/ROLE.yaml, with one setting on each line. */
+export function formatSettings(machine: Machine, machines: readonly Machine[]): string {
+  const { name, address } = machine;
+  const api = formatAddress(address, API_PORT);
+  const settings: Record<string, SettingValue> = {
+    // A manager gets no `initialCluster`, because that list would change with each new manager.
+    ...(runsManager(machine)
+      ? { name, listen: api, advertise: api, tls: 'true' }
+      : {
+          node: name,
+          advertise: address,
+          managers: machines.filter(runsManager).map(getApiUrl).sort(),
+        }),
+    // This setting stays after its file is removed. Without it, an agent that finds its data
+    // directory empty would create a new cluster.
+    tokenFile: JOIN_TOKEN,
+    ...(runsWorker(machine) && { listenMetrics: formatAddress(address, METRICS_PORT) }),
+    ...machine.settings,
+  };
+  const lines = sortEntries(settings).map(([key, value]) => {
+    const isMap = typeof value === 'object' && !Array.isArray(value);
+    return `${key}: ${JSON.stringify(isMap ? Object.fromEntries(sortEntries(value)) : value)}\n`;
+  });
+  return HEADER + lines.join('');
+}
+
+const sortEntries = (map: object): [string, SettingValue][] =>
+  Object.entries(map).sort(([a], [b]) => (a < b ? -1 : 1));
+
+const toLines = (settings: string): Map<string, string> =>
+  new Map([...settings.matchAll(/^([^#\s][^:\n]*):?(.*)$/gm)].map(([, k = '', v = '']) => [k, v]));
+
+/**
+ * The names of the settings for which a process must restart. The list of managers is not among
+ * them, because a running worker learns about new managers from the cluster.
+ */
+export function listChangedSettings(running: string, wanted: string): string[] {
+  const [before, after] = [toLines(running), toLines(wanted)];
+  return [...new Set([...before.keys(), ...after.keys()])]
+    .filter((key) => key !== 'managers' && before.get(key) !== after.get(key))
+    .sort();
+}
+
+export const findBackupFolder = (settings: string): string | null =>
+  /^backupTo: *"?([\w./@+-]+)"? *$/m.exec(settings)?.[1] ?? null;
+
+/** The drop-in file that is added to the unit which the release ships. */
+export function formatDropIn(role: Role, settings: string): string {
+  const backups = role === 'manager' ? findBackupFolder(settings) : null;
+  return `${HEADER}[Service]
+# Records which release and settings the process really has, for the next quorate cluster apply.
+ExecStartPre=-+/bin/sh -c 'umask 077; { readlink ${CURRENT}; cat ${getSettingsFile(role)}; } >${STARTED}'
+${backups === null ? '' : `ReadWritePaths=-${backups}\n`}`;
+}

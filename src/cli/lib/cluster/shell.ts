@@ -1,0 +1,158 @@
+/**
+ * Runs bash scripts as root on a machine, through the system's `ssh` or on this computer.
+ *
+ * The command line is always the same. The script follows on stdin, ended by a zero byte, so a
+ * token in a script appears neither in `ps` nor in the log of sudo. The rest of stdin belongs to
+ * the script. A script that waits for the end of its stdin ends with this process, however that dies.
+ */
+import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { type Readable, Transform, type Writable } from 'node:stream';
+import { text } from 'node:stream/consumers';
+
+/** Login scripts may print to stdout, so the output of a script begins after this line. */
+const MARKER = 'quorate-script-begins\n';
+const READER = `IFS= read -r -d "" script && echo ${MARKER.trim()} && eval "$script"`;
+const AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec bash -c "$0"; else exec sudo -n bash -c "$0"; fi';
+const PRELUDE = `set -eu -o pipefail; umask 022; cd /
+export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+unset "\${!QUORATE_@}"
+`;
+/** `ssh` exits with this code if it has no connection. */
+export const SSH_FAILED = 255;
+const MAX_STDERR_CHARS = 4000;
+
+export interface Ended {
+  readonly code: number | null;
+  /** The end of what the script or `ssh` has printed on stderr. */
+  readonly stderr: string;
+}
+
+export interface Session {
+  readonly stdin: Writable;
+  readonly stdout: Readable;
+  /** Never rejects. */
+  readonly ended: Promise<Ended>;
+  kill(): void;
+}
+
+export interface Shell {
+  open(script: string): Session;
+  close(): void;
+}
+
+export async function runScript(
+  shell: Shell,
+  script: string,
+  input?: Readable,
+): Promise<Ended & { readonly stdout: string }> {
+  const session = shell.open(script);
+  if (input === undefined) session.stdin.end();
+  else input.on('error', session.kill).pipe(session.stdin);
+  const [stdout, ended] = await Promise.all([text(session.stdout), session.ended]);
+  input?.destroy();
+  return { ...ended, stdout };
+}
+
+function toSession(child: ChildProcessWithoutNullStreams): Session {
+  let stderr = '';
+  child.stderr.setEncoding('utf8').on('data', (more: string) => {
+    stderr = (stderr + more).slice(-MAX_STDERR_CHARS);
+  });
+  // The exit code says why a script has stopped reading.
+  child.stdin.on('error', () => {});
+  return {
+    stdin: child.stdin,
+    stdout: child.stdout.pipe(skipToMarker()),
+    ended: new Promise((resolve) => {
+      child.once('error', ({ message }) => resolve({ code: SSH_FAILED, stderr: message }));
+      child.once('close', (code) => resolve({ code, stderr }));
+    }),
+    kill() {
+      child.stdin.destroy();
+      child.kill();
+    },
+  };
+}
+
+function skipToMarker(): Transform {
+  let before: Buffer | null = Buffer.alloc(0);
+  return new Transform({
+    transform(chunk: Buffer, _encoding, done) {
+      if (before === null) return done(null, chunk);
+      before = Buffer.concat([before, chunk]);
+      const at = before.indexOf(MARKER);
+      if (at < 0) return done();
+      const rest = before.subarray(at + MARKER.length);
+      before = null;
+      done(null, rest);
+    },
+  });
+}
+
+function openScript(command: string, args: readonly string[], script: string): Session {
+  const session = toSession(spawn(command, args));
+  session.stdin.write(`${PRELUDE}${script}\0`);
+  return session;
+}
+
+export const localShell: Shell = {
+  open: (script) => openScript('sh', ['-c', AS_ROOT, READER], script),
+  close() {},
+};
+
+/** These options override the user's configuration, which is meant for interactive sessions. */
+const SSH_OPTIONS = [
+  'RequestTTY=no',
+  'RemoteCommand=none',
+  'ClearAllForwardings=yes',
+  'ConnectTimeout=15',
+  'ServerAliveInterval=5',
+  'ServerAliveCountMax=6',
+  'ControlPersist=no',
+];
+
+/**
+ * Opens one connection, which all scripts share through the socket at `controlPath`, so that a
+ * password or a smart card is asked for only once. Without a path, each script connects by itself.
+ * Resolves with the message of `ssh` if it fails.
+ */
+export async function connect(
+  destination: string,
+  { controlPath, mayAsk }: { readonly controlPath: string | null; readonly mayAsk: boolean },
+): Promise<Shell | string> {
+  const toArgs = (isMaster: boolean, command: string): string[] => [
+    ...[
+      ...SSH_OPTIONS,
+      ...(mayAsk ? [] : ['BatchMode=yes']),
+      ...(controlPath === null ? [] : [`ControlMaster=${isMaster ? 'yes' : 'no'}`]),
+    ].flatMap((option) => ['-o', option]),
+    ...(controlPath === null ? [] : ['-S', controlPath]),
+    '--',
+    destination,
+    command,
+  ];
+  const master = toSession(spawn('ssh', toArgs(true, `echo ${MARKER.trim()}; echo; cat`)));
+  const failure = await Promise.race([once(master.stdout, 'data').then(() => null), master.ended]);
+  if (failure !== null) return summarize(failure);
+  const sessions = new Set([master]);
+  return {
+    open(script) {
+      const session = openScript('ssh', toArgs(false, `sh -c '${AS_ROOT}' '${READER}'`), script);
+      sessions.add(session);
+      void session.ended.then(() => sessions.delete(session));
+      return session;
+    },
+    close() {
+      for (const session of sessions) session.kill();
+    },
+  };
+}
+
+/** The last lines of stderr, which hold the reason. */
+export function summarize({ code, stderr }: Ended): string {
+  if (stderr.includes('REMOTE HOST IDENTIFICATION HAS CHANGED'))
+    return 'its host key has changed. If you have reinstalled the machine, remove the old key with ssh-keygen -R';
+  const lines = stderr.split(/[\r\n]+/).filter((line) => line.trim() !== '');
+  return lines.slice(-2).join(' ') || `exit code ${code}`;
+}

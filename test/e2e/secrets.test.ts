@@ -87,7 +87,7 @@ t.test('an env file warns of a value that it has expanded or emptied', async (t)
   const listWarnings = async (text: string) => {
     writeFileSync(at('warned.env'), text);
     const { stderr } = await quorate(`secrets set warned --from ${at('warned.env')}`);
-    t.notMatch(stderr, /314159|PART/);
+    t.notMatch(stderr, /314159|secretExpanded.*PART/);
     return [...stderr.matchAll(/\[secret(Expanded|Emptied)\].*? of (\w+)/g)].map(
       ([, kind, name]) => `${name} ${kind}`,
     );

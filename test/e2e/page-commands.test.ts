@@ -36,7 +36,9 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'not run: they build, test and publish this repository':
     /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
   'run by test/install/readme.long.ts':
-    /^README.md, (Install|Three managers, .*|Three examples|A job|A workflow|A service):/,
+    /^README.md, (Install|Three managers, .*|More examples|A job|A workflow|A service):/,
+  'run by test/machines/lifecycle.long.ts, with a file of its own':
+    /^README.md, A cluster on your servers:/,
   'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.slow.test.ts checks the units)':

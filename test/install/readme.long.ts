@@ -16,7 +16,7 @@ import { Job } from './job.js';
 t.setTimeout(600_000);
 
 const README = BLOCKS.filter(({ page }) => page === 'README.md');
-const EXAMPLES = ['Three examples', 'A job', 'A workflow', 'A service'];
+const EXAMPLES = ['A job', 'More examples', 'A workflow', 'A service'];
 
 const toCommands = (text: string): string[] =>
   text

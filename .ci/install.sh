@@ -43,7 +43,9 @@ install_tools() {
   install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv sentry-sdk \
     sqlalchemy psycopg aiohttp gunicorn celery redis-py
   export TEST_PYTHON=$scratch/python/bin/python
-  REQUIRED_TOOLS+=' traefik podman test_python'
+  install_from_conda_forge wagtail python=3.13 django=6.0 wagtail=7.3 watchfiles
+  export WAGTAIL_PYTHON=$scratch/wagtail/bin/python
+  REQUIRED_TOOLS+=' traefik podman test_python wagtail'
 }
 
 # The further programs of `make test-nightly`.

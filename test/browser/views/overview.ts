@@ -70,13 +70,13 @@ async function readChart(t: Test, page: Page): Promise<void> {
   await page.getByText('One bar is 5 min').first().waitFor();
   t.match(page.url(), /\/\?range=6h$/);
   await chart.press('Home');
-  await page.locator('[aria-valuenow="0"]').waitFor();
+  await chart.and(page.locator('[aria-valuenow="0"]')).waitFor();
   t.match(await readout.innerText(), /^\d\d:\d[05] to \d\d:\d[05]\s+0 failed\s+0 succeeded/);
   await chart.press('End');
-  await page.locator('[aria-valuenow="71"]').waitFor();
+  await chart.and(page.locator('[aria-valuenow="71"]')).waitFor();
   const newest = await chart.getAttribute('aria-valuetext');
   await chart.press('ArrowLeft');
-  await page.locator('[aria-valuenow="70"]').waitFor();
+  await chart.and(page.locator('[aria-valuenow="70"]')).waitFor();
   t.match(`${newest} ${await chart.getAttribute('aria-valuetext')}`, / [1-9][\d,]* succeeded/);
   await chart.blur();
   await readout.waitFor({ state: 'detached' });

@@ -1,6 +1,7 @@
 /** The facts in an explanation. */
 import { containing } from '../../pattern.js';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { PENDING_REASONS } from '../../../src/model/queue.js';
 import { explain, type ExplainContext } from '../../../src/scheduler/explain/explain.js';
 import { findPendingReason } from '../../../src/scheduler/explain/pending-reason.js';
@@ -57,7 +58,7 @@ t.test('explain names the task ahead in an ordered group', async (t) => {
   t.equal(why(c, 'c').position, 2, 'a priority changes no position there');
 });
 
-t.test('the position of a task is its real turn among all groups', async (t) => {
+slow.test('the position of a task is its real turn among all groups', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 } });
   c.submit('running');

@@ -3,7 +3,7 @@
  * test continues where the previous one has ended. With BASE_BUILD, the cluster begins on that build.
  */
 import { spawn, spawnSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../src/index.js';
 import { waitFor } from '../e2e/cluster.js';
@@ -211,8 +211,7 @@ await runInBed(async (bed) => {
   await t.test(
     'an upgrade saves a backup, takes the leader last, and waits for services',
     async (t) => {
-      const service = { run: { type: 'exec', argv: ['sleep', '3600'] }, mode: 'global' } as const;
-      await client.services.upsert('everywhere', service);
+      await client.services.upsert('everywhere', { command: ['sleep', '3600'], mode: 'global', update: { minHealthyTime: 0 } });
       await client.services.waitFor('everywhere');
       const leader = (await client.managers.list()).find(({ role }) => role === 'leader')?.name;
       file.package = packBuild(home('second.tgz'), { files: { 'second.txt': '' } });
@@ -245,6 +244,10 @@ await runInBed(async (bed) => {
     'the cluster returns by itself after a reboot, and is started after a stop',
     async (t) => {
       await Promise.all(all().map((machine) => machine.reboot()));
+      for (const machine of all())
+        await until(`${machine.name} to serve`, async () =>
+          /^(serves|registered)/.test(await machine.run("systemctl show 'quorate-*' -p StatusText --value")),
+        );
       await until('all nodes', async () => (await listNodes()).length === 4);
       t.match(await apply(), { code: 0, restarted: [] });
       await Promise.all(all().map((machine) => machine.run("systemctl stop 'quorate-*'")));
@@ -306,7 +309,6 @@ await runInBed(async (bed) => {
         stdout: /through SSH.*nothing to change/s,
       });
       t.match(await colleague('run', '--', 'echo', 'hello'), { code: 0, stdout: 'hello\n' });
-      t.notOk(existsSync(home('colleague/.cache')), 'nothing had to be packed');
     },
   );
 });

@@ -2,6 +2,7 @@
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { pluralize } from '../output.js';
 import { getVersion } from './facts.js';
+import { runsManager } from './layout.js';
 import { listNames, type Step } from './plan.js';
 
 export type RunningTask = Pick<
@@ -66,7 +67,7 @@ export function describeStep(step: Step): string {
       return `Update the files of ${step.machine.name}, without a restart.`;
     case 'join':
       return step.isWiped
-        ? `Let ${step.machine.name} join again under its old name, because its disk is empty.`
+        ? `Let ${step.machine.name} join again under its old name, because its disk is empty.${runsManager(step.machine) ? ' It can do so once the previous manager has been silent for replaceAfter, by default a minute.' : ''}`
         : `Add ${step.machine.name} as a new ${step.machine.role}.`;
     case 'restart':
       return `Restart ${step.machine.name} (${step.reasons.join('; ')}).${step.isOutage ? ' This is an outage: the cluster has too few managers to accept any work during the restart.' : ''}`;

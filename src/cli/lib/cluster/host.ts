@@ -162,7 +162,7 @@ file=${getSettingsFile(role)}.check; trap 'rm -f $file' EXIT
 put $file 640 root:quorate ${quote(settings)}
 export QUORATE_DATA_DIR=${this.#data}.check QUORATE_TOKEN=${PLACEHOLDER_TOKEN} ${cluster}
 ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >/dev/null`;
-    await this.#change('accept its settings, so nothing was restarted', script);
+    await this.#change('pass the check of its settings, so nothing was restarted', script);
   }
 
   /** Writes what the next start of the unit will use. It does not affect a running process. */

@@ -211,7 +211,11 @@ await runInBed(async (bed) => {
   await t.test(
     'an upgrade saves a backup, takes the leader last, and waits for services',
     async (t) => {
-      await client.services.upsert('everywhere', { command: ['sleep', '3600'], mode: 'global', update: { minHealthyTime: 0 } });
+      await client.services.upsert('everywhere', {
+        command: ['sleep', '3600'],
+        mode: 'global',
+        update: { minHealthyTime: 0 },
+      });
       await client.services.waitFor('everywhere');
       const leader = (await client.managers.list()).find(({ role }) => role === 'leader')?.name;
       file.package = packBuild(home('second.tgz'), { files: { 'second.txt': '' } });
@@ -246,7 +250,9 @@ await runInBed(async (bed) => {
       await Promise.all(all().map((machine) => machine.reboot()));
       for (const machine of all())
         await until(`${machine.name} to serve`, async () =>
-          /^(serves|registered)/.test(await machine.run("systemctl show 'quorate-*' -p StatusText --value")),
+          /^(serves|registered)/.test(
+            await machine.run("systemctl show 'quorate-*' -p StatusText --value"),
+          ),
         );
       await until('all nodes', async () => (await listNodes()).length === 4);
       t.match(await apply(), { code: 0, restarted: [] });

@@ -234,6 +234,14 @@ t.test('a machine that is unfit stops the run before any change', async (t) => {
   );
 });
 
+t.test("a single machine's clock is compared with the clock of this computer", async (t) => {
+  for (const ms of [86_400_000, -86_400_000])
+    t.match(
+      plan({ members: 'a1', facts: { a1: { clock: { minMs: ms, maxMs: ms } } } }),
+      refused('The clock of this computer'),
+    );
+});
+
 t.test('a wiped manager cannot return as a worker', async (t) => {
   const situation = toSituation({ ...THREE, down: 'a3', facts: { a3: EMPTY } });
   const reached = situation.reached.map(

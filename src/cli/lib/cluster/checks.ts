@@ -14,6 +14,8 @@ export const findArchitecture = (system: string): Architecture | undefined => SY
 const MIN_FREE_MIB = 400;
 /** Tokens, certificates and schedules depend on the date. With NTP, clocks differ far less. */
 const MAX_CLOCK_DIFFERENCE_MS = 10_000;
+/** A new certificate is valid from a day ago, so this computer would soon reject the managers. */
+const MAX_OWN_CLOCK_DIFFERENCE_MS = 12 * 3_600_000;
 
 /** Returns a sentence for each reason why these machines must not be changed. */
 export const checkMachines = (machines: readonly Reached[]): string[] => [
@@ -64,4 +66,8 @@ function* compareClocks(machines: readonly Reached[]): Iterable<string> {
   const differenceMs = ahead.facts.clock.minMs - behind.facts.clock.maxMs;
   if (differenceMs > MAX_CLOCK_DIFFERENCE_MS)
     yield `The clock of ${ahead.name} is at least ${formatDuration(differenceMs)} ahead of the clock of ${behind.name}. Synchronize the clocks first, for example with timedatectl set-ntp true.`;
+  else if (
+    Math.max(ahead.facts.clock.minMs, -behind.facts.clock.maxMs) > MAX_OWN_CLOCK_DIFFERENCE_MS
+  )
+    yield `The clock of this computer differs from the clock of ${ahead.name} by about ${formatDuration(Math.abs(ahead.facts.clock.minMs))}. Synchronize the clocks first.`;
 }

@@ -132,9 +132,11 @@ export const PARTS: readonly Part[] = [
     args: [
       ...TEST,
       '--test-concurrency=1',
+      '--test-timeout=1800000',
       'dist/test/machines/lifecycle.long.js',
       'dist/test/machines/install.long.js',
     ],
+    env: { TAP_TIMEOUT: '1800' },
   },
   {
     name: 'storage-kill',

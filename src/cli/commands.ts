@@ -96,6 +96,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/explain.js'),
     },
     {
+      name: 'stats',
+      summary: 'show the CPU and memory of running tasks and services',
+      load: () => import('./commands/stats.js'),
+    },
+    {
       name: 'events',
       summary: 'show the events of the cluster',
       load: () => import('./commands/events.js'),

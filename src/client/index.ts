@@ -22,6 +22,7 @@ export { InvalidInputError } from '../protocol/handlers.js';
 export { InvalidPayloadError } from '../shared/payload.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { Alert, AlertCode } from '../model/alert.js';
+export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { GroupView, QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { Verification } from '../protocol/schemas/managers.js';

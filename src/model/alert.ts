@@ -35,6 +35,7 @@ export const ALERT_LEVELS = {
   serviceDegraded: 'bad',
   serviceBlocked: 'warn',
   proxySilent: 'bad',
+  serviceMemoryHigh: 'warn',
   spreadUneven: 'warn',
   imageVolumeNotKept: 'warn',
   rolloutFailed: 'bad',

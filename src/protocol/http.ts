@@ -14,6 +14,7 @@ import * as exec from './schemas/exec.js';
 import * as queues from './schemas/queues.js';
 import * as logs from './schemas/logs.js';
 import * as overview from './schemas/overview.js';
+import * as usage from './schemas/usage.js';
 import * as schedules from './schemas/schedules.js';
 import * as services from './schemas/services.js';
 import { type RouteName, routes } from './routes.js';
@@ -424,6 +425,7 @@ const ROWS = {
     }),
     response: overview.ThroughputSchema,
   },
+  getUsage: { query: usage.UsageQuerySchema, response: usage.UsageSchema },
   listFailures: {
     query: Query({
       state: Type.Enum(['failed', 'retrying'], {

@@ -4,6 +4,7 @@ import * as event from './schemas/events.js';
 import * as log from './schemas/logs.js';
 import * as manager from './schemas/managers.js';
 import * as overview from './schemas/overview.js';
+import * as usage from './schemas/usage.js';
 import * as queue from './schemas/queues.js';
 import * as schedule from './schemas/schedules.js';
 import * as secrets from './schemas/secrets.js';
@@ -28,6 +29,7 @@ const EXPORTS = {
   ...log,
   ...manager,
   ...overview,
+  ...usage,
   ...alerts,
   ...queue,
   ...schedule,

@@ -9,6 +9,8 @@ import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../shared/package.js';
 import type { Attempts } from './task/attempts.js';
 import type { TaskLogs } from './task/logs.js';
+import { addTaskMetrics } from './task-metrics.js';
+import type { MeasuredAttempt, TaskMeter } from './task/task-meter.js';
 import type { WorkerSession } from './session.js';
 
 export interface WorkerMetricsOptions {
@@ -17,6 +19,7 @@ export interface WorkerMetricsOptions {
   readonly listHandlers: () => readonly string[];
   readonly attempts: Attempts;
   readonly logs: TaskLogs;
+  readonly meter: TaskMeter;
   readonly session: WorkerSession;
 }
 
@@ -34,10 +37,13 @@ const ALL_ADDRESSES = ['0.0.0.0', '::'];
 export async function serveMetrics(options: WorkerMetricsOptions): Promise<MetricsServer> {
   const { listen, session } = options;
   const page = createPage(options);
+  let measured: readonly MeasuredAttempt[] = [];
+  addTaskMetrics(page, () => measured);
   const handle = async (path: string | undefined, response: ServerResponse): Promise<void> => {
-    if (path === '/metrics')
+    if (path === '/metrics') {
+      measured = await options.meter.measure();
       response.setHeader('content-type', page.contentType).end(await page.scrape());
-    else if (path === '/healthz') send(response, 200, { status: 'ok' });
+    } else if (path === '/healthz') send(response, 200, { status: 'ok' });
     else if (path !== '/readyz')
       sendError(
         response,

@@ -14,6 +14,7 @@ import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import { createMeter } from './resources/meter.js';
 import { Secrets } from './resources/secrets.js';
 import type { VolumeStore } from './resources/volume-store.js';
+import type { TaskMeter } from './task/task-meter.js';
 import { UsageReporter } from './usage.js';
 import { type Volumes, VolumesLockedError } from './volumes/volumes.js';
 
@@ -114,6 +115,7 @@ export function createUsageReporter(
   { options, clock }: Startup,
   containers: ContainerExecutor | null,
   getIdentity: () => WorkerIdentity,
+  tasks: TaskMeter,
 ): UsageReporter | null {
   const { measureUsage, volumes } = options;
   if (measureUsage === undefined && clock !== systemClock) return null;
@@ -123,6 +125,7 @@ export function createUsageReporter(
   });
   return new UsageReporter(
     measureUsage ?? createMeter(getDirectories, containers ? null : findOwnCgroup, clock),
+    tasks,
     containers?.images ?? null,
     clock,
   );

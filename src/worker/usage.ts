@@ -1,8 +1,10 @@
 import { pause } from '../client/retry.js';
 import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/node-usage.js';
+import { MAX_REPORTED_ATTEMPTS } from '../model/task-usage.js';
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
 import type { Clock } from '../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
+import type { TaskMeter } from './task/task-meter.js';
 
 /** A part of `PulledImages`, whose own type would make the public types depend on dockerode. */
 interface OldImages {
@@ -12,14 +14,16 @@ interface OldImages {
   ): Promise<void>;
 }
 
-/** Sends the leader what the machine uses, and asks which old images may be removed. */
+/** Sends the leader what the machine and its tasks use, and asks which old images may be removed. */
 export class UsageReporter {
   readonly measure: () => NodeUsage;
+  readonly #tasks: TaskMeter;
   readonly #images: OldImages | null;
   readonly #clock: Clock;
   #intervalMs = USAGE_INTERVAL_MS;
 
-  constructor(measure: () => NodeUsage, images: OldImages | null, clock: Clock) {
+  constructor(measure: () => NodeUsage, tasks: TaskMeter, images: OldImages | null, clock: Clock) {
+    this.#tasks = tasks;
     this.measure = measure;
     this.#images = images;
     this.#clock = clock;
@@ -35,9 +39,18 @@ export class UsageReporter {
     for (;;) {
       await pause(this.#clock, this.#intervalMs, signal);
       if (signal.aborted) return;
+      const taskUsage = (await this.#tasks.measure())
+        .slice(0, MAX_REPORTED_ATTEMPTS)
+        .map(({ assignment: { taskId, epoch }, used }) => ({
+          taskId,
+          epoch,
+          ...(used && { used }),
+        }));
+      if (signal.aborted) return;
       const usage = this.measure();
       const report = async (images: string[]): Promise<readonly string[]> => {
-        const input = { params: { id }, query: {}, body: { session, items: [], usage, images } };
+        const body = { session, items: [], usage, taskUsage, images };
+        const input = { params: { id }, query: {}, body };
         const result = await connection.call(leader, 'reportNode', input, {
           timeoutMs: CALL_TIMEOUT_MS,
           signal,

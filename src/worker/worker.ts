@@ -23,6 +23,7 @@ import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/ev
 import { installFaultHandlers } from './executors/handler/faults.js';
 import { getDefaultNodeId, type WorkerIdentity, createIdentity } from './identity.js';
 import { ResultCache } from './task/result-cache.js';
+import { TaskMeter } from './task/task-meter.js';
 import { TaskLogs } from './task/logs.js';
 import { OutputPrinter } from './task/output-printer.js';
 import type { ConnectionPort } from './connection/port.js';
@@ -91,6 +92,7 @@ export class Worker {
   readonly #outbox = new Outbox();
   readonly #logs: TaskLogs;
   readonly #attempts: Attempts;
+  readonly #meter: TaskMeter;
   readonly #execSessions: ExecSessions;
   readonly #session: WorkerSession;
   #capacity: Resources;
@@ -282,6 +284,7 @@ export class Worker {
         clock: this.#clock,
       },
     });
+    this.#meter = new TaskMeter(() => this.#attempts.list(), this.#clock);
     this.#offered = new OfferedHandlers({
       options: this.#options,
       attempts: this.#attempts,
@@ -310,7 +313,12 @@ export class Worker {
       getDefaultSlots(options),
     );
     this.#session = new WorkerSession({
-      usage: createUsageReporter(this.#startup, this.#containers, () => this.#identity),
+      usage: createUsageReporter(
+        this.#startup,
+        this.#containers,
+        () => this.#identity,
+        this.#meter,
+      ),
       get nodeId() {
         return worker.#identity.nodeId;
       },
@@ -555,6 +563,7 @@ export class Worker {
       listen,
       attempts: this.#attempts,
       logs: this.#logs,
+      meter: this.#meter,
       session: this.#session,
       getSlots: () => this.slots,
       listHandlers: () => this.#offered.capabilities.handlers,
@@ -663,6 +672,7 @@ export class Worker {
       );
       this.#attempts.onProcessExit(owner, state, describeThrown(cause));
     }
+    this.#logs.printer?.flush();
     this.#session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
   }
 

@@ -115,5 +115,65 @@ t.test('incidents', async (t) => {
     await page.setViewportSize({ width: 1200, height: 900 });
   });
 
+  const { limits } = await client.nodes.get('w1');
+  const skip = !limits && 'the worker cannot create control groups here';
+  await t.test('a service leaks memory', { skip }, async (t) => {
+    // It takes memory up to the number of MiB in a file, and never gives any back.
+    const leak = `my @kept; while (1) { open my $file, '<', $ARGV[0]; my $goal = <$file>; push @kept, 'x' x 2**20 while @kept < $goal; select undef, undef, undef, 0.1 }`;
+    const goal = join(directory, 'goal');
+    let taken = 10;
+    writeFileSync(goal, String(taken));
+    const resources = { cpu: 0.25, memory: '200MiB' };
+    await client.apply({
+      services: {
+        search: { command: ['perl', '-e', leak, goal], resources },
+        images: { command: ['sleep', '3600'], resources, replicas: 2 },
+      },
+    });
+    const measure = (minMiB: number) =>
+      waitFor(`${minMiB} MiB`, async () => {
+        const [usage] = (await client.cluster.getUsage({ serviceId: 'search' })).tasks;
+        return (usage?.memoryMiB ?? 0) >= minMiB && usage;
+      });
+    await measure(taken);
+    for (taken of [70, 130, 182]) {
+      writeFileSync(goal, String(taken));
+      await measure(taken);
+    }
+    const { id, memoryMiB } = await measure(taken);
+    t.ok((memoryMiB as number) < 200);
+
+    const alert = `Instance ${id} uses 1[89]\\d of its 200 MiB of memory`;
+    await waitFor('the alert', async () => new RegExp(alert).test(await run('status')));
+    const growth = /grew from \d\d to 1[89]\d MiB in /;
+    const details = await run('services', 'search');
+    t.match(details, growth);
+    t.match(details, /0\.\d\d\/0\.25 +1[89]\d\/200MiB/);
+    t.match((await run('stats')).split('\n')[1], new RegExp(`^${id} .* 9\\d% +${growth.source}`));
+    t.match(await run('services'), /^search .* 1[89]\d\/200MiB/m);
+    t.match(await run('tasks', id), /^memory +1[89]\d of 200 MiB \(9\d%\); it grew/m);
+
+    await click();
+    const item = page.getByRole('listitem').filter({ hasText: new RegExp(alert) });
+    await item.waitFor();
+    await takePicture(page, 'leak-overview');
+    await item.getByRole('link').click();
+    const used = /1[89]\d MiB of 200 MiB/;
+    const trend = /From \d\d MiB to 1[89]\d MiB in /;
+    await section(page, 'Instances').getByText(used).waitFor();
+    await section(page, 'Memory over time').getByText(trend).waitFor();
+    await takePicture(page, 'leak-service');
+    await link(`Logs of ${id}`).click();
+    await section(page, 'CPU and memory').getByText(trend).waitFor();
+    await takePicture(page, 'leak-instance');
+    await click(link('Services'));
+    await page.getByRole('row', { name: 'search' }).getByText(used).waitFor();
+    await page.getByRole('row', { name: 'images' }).getByText('of 400 MiB').waitFor();
+    await takePicture(page, 'leak-services');
+    await page.goto(`${cluster.local.addresses[0]}/nodes/w1`);
+    await section(page, 'Service instances').getByText(used).waitFor();
+    await takePicture(page, 'leak-node');
+  });
+
   t.same(wrong, []);
 });

@@ -158,6 +158,7 @@ export const PARTS: readonly Part[] = [
     'service-config',
     'volumes',
     'volume-owners',
+    'usage',
   ]),
   {
     name: 'slow-cases',
@@ -321,7 +322,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'incidents-logs',
-    what: 'an error at a known time is found in three clicks, or in two commands',
+    what: 'an error at a known time and a service that leaks memory are found in three clicks, or in two commands',
     args: [...TEST, LOG_INCIDENTS_TEST],
   },
   {

@@ -6,6 +6,7 @@ import { parseId, parseLimit } from '../lib/parse.js';
 import { printResult, printStderr } from '../lib/output.js';
 import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
+import { describeUsage, tryGetUsage } from '../lib/usage.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
@@ -33,7 +34,10 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         if (taskId !== undefined) {
           const task = await client.getTask(parseId(taskId, 'task'));
-          return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs()));
+          const isMeasured = task.state === 'running' && flags.json !== true;
+          const usage = isMeasured ? await tryGetUsage(client, { taskId }) : null;
+          const rows = usage?.tasks.flatMap(describeUsage);
+          return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs(), rows));
         }
         const max = parseLimit(flags.limit);
         const filter = parseFilter(flags, clusterNowMs());

@@ -18,6 +18,9 @@ import { formatDuration, formatTime, printStderr, printList, printResult } from 
 import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
 import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
 import { sanitize } from '../lib/text.js';
+import { describeGrowth, tryGetUsage, usageColumns } from '../lib/usage.js';
+import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
+import type { Usage } from '../../protocol/schemas/usage.js';
 import { createExecCommand } from './exec.js';
 import {
   addTimeOptions,
@@ -47,8 +50,13 @@ export const command = (): Command =>
     .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
       withClient(flags, async (client) => {
         const ifEmpty = 'no services yet: quorate apply FILE creates them';
-        if (id === undefined)
-          return printList(flags, await client.services.list(), formatServices, ifEmpty);
+        if (id === undefined) {
+          const services = await client.services.list();
+          const usage = flags.json
+            ? null
+            : await tryGetUsage(client, { kind: 'instance', limit: 0 });
+          return printList(flags, services, () => formatServices(services, usage), ifEmpty);
+        }
         const query = omitUndefined({
           maxInstances: parseOptional(
             parseInteger,
@@ -58,11 +66,10 @@ export const command = (): Command =>
             2 ** 31,
           ),
         });
-        printResult(
-          flags,
-          await client.services.get(await resolveId(client, 'service', id), query),
-          formatService,
-        );
+        const serviceId = await resolveId(client, 'service', id);
+        const service = await client.services.get(serviceId, query);
+        const usage = flags.json ? null : await tryGetUsage(client, { serviceId, limit: 1000 });
+        printResult(flags, service, () => formatService(service, usage));
       }),
     )
     .addCommand(
@@ -162,13 +169,14 @@ function formatProblem({ blocked, warnings, rollout: { failure } }: ServiceSumma
   return sanitize(blocked ?? failed ?? warning ?? '-');
 }
 
-const formatServices = (services: readonly ServiceSummary[]): string =>
+const formatServices = (services: readonly ServiceSummary[], usage: Usage | null): string =>
   formatByApplication(services, [
     column('NAME', ({ id }) => id),
     column('STATE', ({ state }) => state),
     numberColumn('HEALTHY', ({ counts }) => `${counts.healthy}/${counts.desired}`),
     numberColumn('VERSION', ({ version }) => String(version)),
     column('ROLLOUT', ({ rollout }) => rollout.state),
+    ...usageColumns(({ id }: ServiceSummary) => usage?.services.find((each) => each.id === id)),
     column('DETAIL', formatProblem, { shrinks: true }),
   ]);
 
@@ -181,7 +189,18 @@ function formatAddresses({ host, ports, loopbackPorts }: InstanceView): string {
     .join(' ');
 }
 
-function formatService(service: ServiceView): string {
+/** Says how the largest instance has grown, and why figures are missing. */
+function describeMemory({ tasks }: Usage): (readonly [string, string])[] {
+  const growth = tasks[0] && describeGrowth(tasks[0]);
+  const reasons = new Set(tasks.flatMap(({ unavailable }) => unavailable ?? []));
+  reasons.delete('notMeasuredYet');
+  return [
+    ...(growth ? [['memory', `${tasks[0]?.id} ${growth}`] as const] : []),
+    ...[...reasons].map((reason) => ['usage', UNAVAILABLE_USAGE[reason].text] as const),
+  ];
+}
+
+function formatService(service: ServiceView, usage: Usage | null): string {
   const { id, state, mode, counts, version, versions, rollout, blocked, failures } = service;
   const { beforeRolloutTaskId: taskId } = service;
   const rows: (readonly [string, string])[] = [
@@ -190,6 +209,7 @@ function formatService(service: ServiceView): string {
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
     ...(blocked === null ? [] : [['blocked', blocked] as const]),
     ...(service.warnings ?? []).map(({ text }) => ['warning', text] as const),
+    ...(usage === null ? [] : describeMemory(usage)),
     ...(taskId === undefined ? [] : [['beforeRollout', `quorate logs ${taskId}`] as const]),
     ...versions.flatMap((each) => [
       [
@@ -213,6 +233,7 @@ function formatService(service: ServiceView): string {
     column('STATE', (each) => each.state),
     column('NODE', (each) => each.nodeId ?? '-'),
     numberColumn('AGE', (each) => formatDuration(clusterNowMs() - each.createdAt)),
+    ...usageColumns(({ id }: InstanceView) => usage?.tasks.find((each) => each.id === id)),
     column('DETAIL', formatDetail, { shrinks: true }),
   ]);
   return `${fields}\n\n${table}`;

@@ -87,7 +87,12 @@ const SHOWN_OPTIONS = [
 /** The lines that a workflow or array lacks, because only its tasks run. */
 const JOB_LINES = ['node', 'attempt', 'epoch', 'priority', 'takes', 'constraints', 'timeout'];
 
-export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
+/** `usage` has the lines about the CPU and memory of a running task. */
+export function formatTaskDetail(
+  task: TaskView,
+  wallMs: WallTime,
+  usage: readonly [string, string][] = [],
+): string {
   const rows: [string, string][] = [
     ['id', task.id],
     ['state', colorizeState(task.state) + formatStateNote(task)],
@@ -102,6 +107,7 @@ export function formatTaskDetail(task: TaskView, wallMs: WallTime): string {
     ],
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],
+    ...usage,
   ];
   if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
   if (task.retrying !== undefined) {

@@ -8,6 +8,7 @@ import type {
   LeaderResponse,
   PausesResponse,
 } from '../../protocol/schemas/cluster.js';
+import type { Usage } from '../../protocol/schemas/usage.js';
 import { type VerifyOptions, verifyState } from '../verify.js';
 import type { Caller } from '../caller.js';
 import { retryThroughProxy } from '../retry.js';
@@ -135,6 +136,19 @@ export class ClusterApi {
    */
   getThroughput(query: QueryOf<'getThroughput'> = {}): Promise<Throughput> {
     return this.#caller.request('getThroughput', { query });
+  }
+
+  /**
+   * The CPU (in thousandths of a core) and memory (in MiB) of running tasks, next to their limits,
+   * and the sums for each service. Select tasks with `taskId`, `serviceId`, `queue`, `nodeId` or
+   * `kind`. `tasks` has the `limit` tasks (default 100) that use the most memory, or the most CPU
+   * with `order: 'cpu'`. Workers read the figures from control groups or the container engine about
+   * every five seconds. A task without figures, such as a handler, has the reason in `unavailable`.
+   *
+   * @throws QuorateError taskNotFound, serviceNotFound; routeNotFound from managers of 0.6.0.
+   */
+  getUsage(query: QueryOf<'getUsage'> = {}): Promise<Usage> {
+    return this.#caller.request('getUsage', { query });
   }
 
   /** Returns the configured and effective limits of the state, and its size, all in bytes. */

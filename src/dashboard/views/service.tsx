@@ -9,6 +9,7 @@ import { Changes } from '../components/service/changes.js';
 import { History } from '../components/service/history.js';
 import { Instances } from '../components/service/instances.js';
 import { Rollout } from '../components/service/rollout.js';
+import { MemoryTrends, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';
 import { useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
@@ -30,6 +31,10 @@ export function Service({ id, role, scope }: DetailProps) {
   const params = { id };
   const query = { maxInstances: MAX_INSTANCES };
   const { response: service, error, refresh } = useQuery('getService', { params, query }, POLL_MS);
+  const usage = useUsage({
+    serviceId: id,
+    limit: Math.min(1000, Math.max(MAX_INSTANCES, service?.counts.total ?? 0)),
+  });
   const action = useAction(refresh);
   if (service === null || error?.code === 'serviceNotFound')
     return (
@@ -57,7 +62,8 @@ export function Service({ id, role, scope }: DetailProps) {
       </div>
       <ErrorMessage error={action.error} />
       <Rollout service={service} />
-      <Instances service={service} showsNodes={scope === undefined} />
+      <Instances service={service} usage={usage?.tasks} showsNodes={scope === undefined} />
+      <MemoryTrends tasks={usage?.tasks} />
       <Volumes
         filter={({ name }) => service.definition.volumes?.some((use) => use.name === name) === true}
         showsNodes={scope === undefined}

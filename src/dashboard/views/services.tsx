@@ -5,6 +5,7 @@ import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, State, PageLink } from '../components/common.js';
 import { describeRollout } from '../components/service/status.js';
 import { Field } from '../components/form.js';
+import { usageColumns, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { count } from '../text.js';
@@ -26,6 +27,7 @@ const rank = ({ state, blocked, rollout }: ServiceSummary): number =>
 
 export function Services({ scope }: ViewProps) {
   const { response, error } = useQuery('listServices', {}, POLL_MS);
+  const usage = useUsage({ kind: 'instance', limit: 0 });
   const [name, setName] = useState('');
   const all = response?.services ?? [];
   const matches = (text: string): boolean => text.toLowerCase().includes(name.trim().toLowerCase());
@@ -48,7 +50,7 @@ export function Services({ scope }: ViewProps) {
       )}
       <Table
         class="service-list stacked"
-        columns={COLUMNS}
+        columns={[...COLUMNS, ...usageColumns(usage?.services), ROLLOUT_COLUMN]}
         rows={services.slice(0, MAX_ROWS)}
         groupOf={byApplication(services)}
         keyOf={({ id }) => id}
@@ -78,8 +80,12 @@ const COLUMNS: Column<ServiceSummary>[] = [
     cell: ({ counts }) => `${count(counts.healthy)} of ${count(counts.desired)}`,
   },
   { title: 'Version', isLabelled: true, cell: ({ version }) => version },
-  { title: 'Rollout', cellClass: 'full', cell: (service) => <Rollout service={service} /> },
 ];
+const ROLLOUT_COLUMN: Column<ServiceSummary> = {
+  title: 'Rollout',
+  cellClass: 'full',
+  cell: (service) => <Rollout service={service} />,
+};
 
 function Rollout({ service }: { readonly service: ServiceSummary }) {
   const { rollout, blocked } = service;

@@ -7,6 +7,7 @@ import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log.js';
 import { TextBlock } from '../components/text-block.js';
 import { TaskIdentity, useDescription } from '../components/task-name.js';
+import { TaskUsageSection } from '../components/usage.js';
 import { useSubject } from '../frame.js';
 import { follow } from '../follow.js';
 import { useQuery } from '../hooks.js';
@@ -84,6 +85,7 @@ function Body({
       </div>
       <div>
         {!isWorkflow(task) && <Input task={task} />}
+        {exists && task.state === 'running' && <TaskUsageSection id={task.id} />}
         {hasRun && <Log id={task.id} key={task.retriedAt} />}
       </div>
       <Details task={task} />

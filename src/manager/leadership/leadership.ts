@@ -11,6 +11,7 @@ import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/workers.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { BulkChanges } from './bulk-changes.js';
+import { TaskUsages } from './task-usage.js';
 import { WaitSets } from './wait-sets.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
@@ -103,6 +104,7 @@ export class Leadership implements ControllerContext {
   readonly waitSets = new WaitSets();
   readonly busy = new BusyNodes();
   readonly usage = new Map<NodeId, NodeUsage>();
+  readonly taskUsage = new TaskUsages();
   /** The `bindAddress` in the last registration of each node with this leader. */
   readonly bindAddresses = new Map<NodeId, string | null | undefined>();
   /** The problems that each node has declared in its last registration with this leader. */
@@ -229,6 +231,7 @@ export class Leadership implements ControllerContext {
         this.watches.clearUnconfirmed(event.nodeId);
         this.busy.remove(event.nodeId);
         this.usage.delete(event.nodeId);
+        this.taskUsage.remove(event.nodeId);
         this.bindAddresses.delete(event.nodeId);
         this.nodeProblems.delete(event.nodeId);
         this.handlerHistory.update(event.nodeId, undefined, this.host.state.nowMs);
@@ -247,6 +250,7 @@ export class Leadership implements ControllerContext {
       this.watches.clearUnconfirmed(nodeId);
       this.busy.remove(nodeId);
       this.usage.delete(nodeId);
+      this.taskUsage.remove(nodeId);
       this.bindAddresses.delete(nodeId);
       this.nodeProblems.delete(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);

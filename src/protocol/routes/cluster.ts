@@ -122,6 +122,12 @@ export const clusterRoutes = {
     summary:
       'How many tasks finished in each interval of a range (default 1h), in all queues or in one',
   },
+  getUsage: {
+    ...LEADER_READ,
+    path: '/v1/usage',
+    summary:
+      'The CPU and memory of running tasks next to their limits, and the sums for each service. Workers measure them about every five seconds',
+  },
   listTargets: {
     method: 'GET',
     path: '/v1/prometheus/targets',

@@ -22,6 +22,8 @@ import {
   TaskRequestSchema,
 } from './tasks.js';
 import type { ApplicationHosts } from '../../model/addresses.js';
+import { MAX_REPORTED_ATTEMPTS } from '../../model/task-usage.js';
+import { AttemptUsageSchema } from './usage.js';
 import { ClusterRefSchema } from './cluster.js';
 import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
 import type { SerializedValue } from '../../model/payload.js';
@@ -243,6 +245,8 @@ export const ReportsBodySchema = Type.Object({
   volumes: Type.Optional(DeclaredVolumes),
   /** Without items: what the machine uses now. */
   usage: Type.Optional(NodeUsageSchema),
+  /** With `usage`: what its programs and containers use. Workers of 0.6.0 leave it out. */
+  taskUsage: Type.Optional(Type.Array(AttemptUsageSchema, { maxItems: MAX_REPORTED_ATTEMPTS })),
   /** With `usage`: names of images that the worker would like to remove. */
   images: Type.Optional(
     Type.Array(Type.String({ maxLength: MAX_IMAGE_CHARS }), { maxItems: MAX_REPORTED_IMAGES }),

@@ -11,6 +11,7 @@ import type {
 } from '../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { CommandStarter } from './command.js';
+import type { ResourceSample } from '../resources/cgroups.js';
 import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/history.js';
@@ -66,6 +67,11 @@ export interface RunningAttempt {
   readonly isAdoptable?: boolean;
   /** Stops watching an adoptable attempt, and leaves it running. `done` may never settle. */
   detach?(): void;
+  /**
+   * Reads its CPU and memory. Resolves with null, or rejects, if they cannot be measured here.
+   * Returns undefined while its program or container does not run.
+   */
+  measure?(): Promise<ResourceSample | null> | undefined;
   /** Starts a command in it. Called only after `onStarted`. */
   readonly startCommand?: CommandStarter | undefined;
 }

@@ -58,8 +58,14 @@ export function parseCgroupPath(
   return null;
 }
 
-export function findOwnCgroup(controller: CgroupController | 'cpuacct'): CgroupPath | null {
-  const groups = tryReadFile('/proc/self/cgroup');
+export const findOwnCgroup = (controller: CgroupController | 'cpuacct'): CgroupPath | null =>
+  findCgroupOf('self', controller);
+
+export function findCgroupOf(
+  pid: number | 'self',
+  controller: CgroupController | 'cpuacct',
+): CgroupPath | null {
+  const groups = tryReadFile(`/proc/${pid}/cgroup`);
   const mounts = tryReadFile('/proc/self/mountinfo');
   return groups === null || mounts === null ? null : parseCgroupPath(controller, groups, mounts);
 }
@@ -136,6 +142,58 @@ export function countOomKills(version: 1 | 2, group: string): number {
       tryReadFile(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '',
     )?.[1] ?? 0,
   );
+}
+
+/** What the processes of an attempt use at one moment. */
+export interface ResourceSample {
+  /** The processor time since they started. */
+  readonly cpuMs: number;
+  /** Without inactive cached files, as in `docker stats`. */
+  readonly memoryBytes: number;
+  /** Without any cached files: the kernel cannot free this memory. */
+  readonly anonymousBytes: number;
+}
+
+/** The memory figures of a sample, from a group's total usage and the fields of its memory.stat. */
+export function toMemoryFigures(usedBytes: number, stat: { readonly [name: string]: number }) {
+  const read = (name: string): number => stat[`total_${name}`] ?? stat[name] ?? 0;
+  const memoryBytes = Math.max(0, usedBytes - read('inactive_file'));
+  return { memoryBytes, anonymousBytes: Math.max(0, memoryBytes - read('active_file')) };
+}
+
+/** Measures a group of the memory controller. Returns null if it cannot be read. */
+export function measureGroup(version: 1 | 2, group: string): ResourceSample | null {
+  const readTable = (file: string): Record<string, number> =>
+    Object.fromEntries(
+      Array.from(
+        (tryReadFile(join(group, file)) ?? '').matchAll(/^(\w+) (\d+)$/gm),
+        ([, name, value]) => [name, Number(value)],
+      ),
+    );
+  const used = tryReadFile(join(group, version === 1 ? 'memory.usage_in_bytes' : 'memory.current'));
+  if (used === null) return null;
+  return {
+    cpuMs: version === 1 ? sumCpuMs(group) : (readTable('cpu.stat')['usage_usec'] ?? 0) / 1000,
+    ...toMemoryFigures(Number(used), readTable('memory.stat')),
+  };
+}
+
+/** Linux gives the times of processes in hundredths of a second (USER_HZ). */
+const TICK_MS = 10;
+
+/**
+ * Version 1 counts processor time in a controller of its own, and one more group would slow down the
+ * start of every program. So this adds up the times of the processes and of their ended children.
+ */
+function sumCpuMs(group: string): number {
+  let ticks = 0;
+  for (const pid of tryReadFile(join(group, 'cgroup.procs'))?.match(/\d+/g) ?? []) {
+    const stat = tryReadFile(`/proc/${pid}/stat`) ?? '';
+    // proc_pid_stat(5): fields 14 to 17, after a name in brackets that can hold any character.
+    const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+    for (const field of fields.slice(11, 15)) ticks += Number(field);
+  }
+  return ticks * TICK_MS;
 }
 
 /** Returns null if the file cannot be read. */

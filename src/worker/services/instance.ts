@@ -144,6 +144,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return start && this.#running ? { start, ended: this.#running.signal } : null;
   }
 
+  measure(): ReturnType<NonNullable<RunningAttempt['measure']>> {
+    return this.#run?.measure?.();
+  }
+
   /** The longest time for which its stop may wait for dependents. */
   get maxStopWaitMs(): number {
     return getMaxStopWait(this.service, [...this.#host.instances]);

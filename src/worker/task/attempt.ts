@@ -46,11 +46,14 @@ export interface Attempt {
   history: RemoteHistory | null;
 }
 
-/** The queue of a job. Returns undefined for an instance of a service, which is in no queue. */
-export const getQueue = ({ queue, run, instance }: Assignment): string | undefined =>
-  instance === undefined
-    ? (queue ?? (run.type === 'handler' ? run.name : DEFAULT_QUEUE))
-    : undefined;
+/** The service that an attempt belongs to, or else the queue of its job. */
+export function getOwner(assignment: Assignment): { service: string } | { queue: string } {
+  const { taskId, queue, run, instance, config } = assignment;
+  if (instance !== undefined) return { service: instance.service };
+  // The id of a preflight or a `beforeRollout` task begins with its service and a colon.
+  if (config !== undefined) return { service: taskId.split(':')[0] as string };
+  return { queue: queue ?? (run.type === 'handler' ? run.name : DEFAULT_QUEUE) };
+}
 
 export const isAdoptable = ({ run, reason }: Attempt): boolean =>
   reason === null && run?.isAdoptable === true;

@@ -143,6 +143,10 @@ export class Attempts {
     return run instanceof InstanceAttempt ? run.execTarget : null;
   }
 
+  list(): Iterable<Attempt> {
+    return this.#byEpoch.values();
+  }
+
   epochs(): Iterable<number> {
     return this.#byEpoch.keys();
   }

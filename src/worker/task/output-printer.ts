@@ -12,7 +12,7 @@ import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import type { OutputCopy } from '../executors/output.js';
-import { getQueue } from './attempt.js';
+import { getOwner } from './attempt.js';
 
 /** How much may wait for the reader of stdout. */
 const MAX_WAITING_BYTES = 8 << 20;
@@ -44,8 +44,8 @@ export class OutputPrinter {
 
   /** The first `printedBytes` of the output were printed by an earlier process of this worker. */
   open(assignment: Assignment, printedBytes: number): OutputCopy {
-    const { taskId, attempt, instance } = assignment;
-    const source = { taskId, attempt, queue: getQueue(assignment), service: instance?.service };
+    const { taskId, attempt } = assignment;
+    const source = { taskId, attempt, ...getOwner(assignment) };
     const splitter = (stream: OutputStream): LineSplitter =>
       new LineSplitter((time, message, isPartial) =>
         this.#print({

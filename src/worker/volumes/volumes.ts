@@ -374,6 +374,7 @@ export class Volumes {
         .finally(() => (leftover === null ? release() : void leftover.then(release))),
       stop: (reason, ...rest) => (run === null ? waiting.abort(reason) : run.stop(reason, ...rest)),
       leftover: () => leftover,
+      measure: () => run?.measure?.(),
       detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
       get startCommand() {
         return run?.startCommand?.bind(run);

@@ -80,6 +80,7 @@ const getRequests = (
   ),
   getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
   getThroughput: eachConsistency((query) => sim.call(manager, 'getThroughput', { query })),
+  getUsage: [() => sim.call(manager, 'getUsage', {})],
   listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),
   listNodes: eachConsistency((query) => sim.call(manager, 'listNodes', { query })),
   getNode: eachConsistency((query) =>

@@ -1,8 +1,10 @@
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
+import type { TaskUsage } from '../../../protocol/schemas/usage.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { Section, State } from '../common.js';
 import { type Column, Table, nodeColumn } from '../table.js';
+import { usageColumns } from '../usage.js';
 
 function listAddresses({ host, ports, loopbackPorts }: InstanceView): string[] {
   const prefix = host?.includes(':') ? `[${host}]` : host;
@@ -13,9 +15,11 @@ function listAddresses({ host, ports, loopbackPorts }: InstanceView): string[] {
 
 export function Instances({
   service: { id, instances, counts },
+  usage,
   showsNodes,
 }: {
   readonly service: ServiceView;
+  readonly usage: readonly TaskUsage[] | undefined;
   readonly showsNodes: boolean;
 }) {
   return (
@@ -26,7 +30,7 @@ export function Instances({
       {instances.length === 0 && <p class="quiet">None.</p>}
       <Table
         class="service-instances stacked"
-        columns={listColumns(showsNodes)}
+        columns={listColumns(showsNodes, usage)}
         rows={instances}
         keyOf={({ id }) => id}
       />
@@ -49,11 +53,15 @@ function Health({ state, message, restartAt }: InstanceView) {
   );
 }
 
-const listColumns = (showsNodes: boolean): Column<InstanceView>[] => [
+const listColumns = (
+  showsNodes: boolean,
+  usage: readonly TaskUsage[] | undefined,
+): Column<InstanceView>[] => [
   { title: 'Instance', cellClass: 'id', cell: ({ id }) => id },
   { title: 'Health', cell: (instance) => <Health {...instance} /> },
   { title: 'Version', isLabelled: true, cell: ({ version }) => version },
   { title: 'Restarts', isLabelled: true, cell: ({ restarts }) => restarts },
+  ...usageColumns(usage),
   nodeColumn(showsNodes),
   {
     title: 'Address',

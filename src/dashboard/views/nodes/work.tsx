@@ -2,6 +2,7 @@ import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, Section, State, TaskLink, PageLink } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
+import { usageColumns, useUsage } from '../../components/usage.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration, pluralize } from '../../text.js';
@@ -16,6 +17,10 @@ const useTasks = (nodeId: string, state: 'running' | 'assigned') =>
 export function RunningWork({ node: { id, tasks: total } }: { readonly node: NodeView }) {
   const running = useTasks(id, 'running');
   const assigned = useTasks(id, 'assigned');
+  const figures = usageColumns(useUsage({ nodeId: id, limit: 1000 })?.tasks).map((column) => ({
+    ...column,
+    class: 'wide',
+  }));
   // A task that has just started can be in both lists.
   const all = [...(assigned.response?.tasks ?? []), ...(running.response?.tasks ?? [])];
   const unique = [...new Map(all.map((task) => [task.id, task])).values()];
@@ -25,7 +30,12 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
     <>
       <Section title="Running tasks">
         <ErrorMessage error={running.error} />
-        <Table class="node-work" columns={TASK_COLUMNS} rows={tasks} keyOf={({ id }) => id} />
+        <Table
+          class="node-work"
+          columns={TASK_COLUMNS.toSpliced(-1, 0, ...figures)}
+          rows={tasks}
+          keyOf={({ id }) => id}
+        />
         <p class="quiet">
           {running.response !== null && tasks.length === 0 && 'None. '}
           {running.response?.cursor != null &&
@@ -38,7 +48,7 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
         <Section title="Service instances">
           <Table
             class="node-work"
-            columns={INSTANCE_COLUMNS}
+            columns={INSTANCE_COLUMNS.toSpliced(-1, 0, ...figures)}
             rows={instances}
             keyOf={({ id }) => id}
           />

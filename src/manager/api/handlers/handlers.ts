@@ -27,6 +27,7 @@ import { prometheusHandlers } from './prometheus.js';
 import { scheduleHandlers } from './schedules.js';
 import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
+import { usageHandlers } from './usage.js';
 import { waitHandlers } from './waits.js';
 import { workerHandlers } from './workers.js';
 import { workflowHandlers } from './workflows/workflows.js';
@@ -46,6 +47,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...volumeHandlers(options),
     ...secretHandlers(options),
     ...nodeHandlers(options),
+    ...usageHandlers(options),
     ...workerHandlers(options),
     ...managerHandlers(options),
     ...clusterHandlers(options),

@@ -237,7 +237,7 @@ async function readChunk(
   if (
     since !== undefined &&
     result?.outputTimes === undefined &&
-    endedBefore(options, attempt, since)
+    endedBefore(options, task, attempt, since)
   )
     return { written: NO_OUTPUT, from: 0, to: null, missing: null };
   const dropped = from === 0 && attempt.log === getLogs(options, task)[0] && attempt.log?.index;
@@ -284,11 +284,14 @@ async function readChunk(
   return { ...empty, to: outcome !== null || response?.finished === true ? null : start };
 }
 
-const endedBefore = (
-  { replica }: HandlersOptions,
-  { finishedAt }: Source,
-  since: number,
-): boolean => finishedAt != null && toWallTime(replica.state.clockSegments, finishedAt) < since;
+function endedBefore(options: HandlersOptions, task: Task, source: Source, since: number): boolean {
+  if (source.finishedAt != null)
+    return toWallTime(options.replica.state.clockSegments, source.finishedAt) < since;
+  // The end of a run before a wait is not stored, but it came before the lines of later runs.
+  return getLogs(options, task).some(
+    ({ epoch, tail }) => epoch > source.epoch && (tail?.outputTimes?.[1] ?? since) < since,
+  );
+}
 
 const pickOutput = ({
   output,

@@ -192,6 +192,7 @@ export function workerHandlers(options: HandlersOptions) {
         const { revision, nodes } = replica.state;
         if (body.usage === undefined) return { verdicts: [], revision };
         leadership.usage.set(node.id, body.usage);
+        leadership.taskUsage.record(node, body.taskUsage, Math.round(clock.wallMs()));
         return {
           verdicts: [],
           usageIntervalMs: Math.max(USAGE_INTERVAL_MS, nodes.size * USAGE_MS_PER_NODE),

@@ -3,6 +3,7 @@ import type { Timer } from '../../../shared/clock.js';
 import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
+import type { ResourceSample } from '../../resources/cgroups.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
 import {
   asUnstarted,
@@ -166,6 +167,11 @@ export class ContainerAttempt implements RunningAttempt {
   startCommand(spec: ExecSpec, output: CommandOutput): Promise<RunningCommand> {
     const { docker, clock } = this.#context;
     return startContainerCommand(docker, this.#id as string, spec, output, clock);
+  }
+
+  measure(): Promise<ResourceSample | null> | undefined {
+    if (this.#id === null || !this.#hasStarted || this.#exited) return undefined;
+    return this.#context.docker.measure(this.#id);
   }
 
   leftover(): Promise<void> | null {

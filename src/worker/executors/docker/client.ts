@@ -7,6 +7,12 @@ import { promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
+import {
+  findCgroupOf,
+  measureGroup,
+  type ResourceSample,
+  toMemoryFigures,
+} from '../../resources/cgroups.js';
 import type { TerminalSize } from '../../../protocol/schemas/exec.js';
 import { splitImageName } from '../../../protocol/image-name.js';
 import type { CommandRunner } from '../executor.js';
@@ -45,6 +51,8 @@ export const limitsMemory = (info: EngineInfo): boolean =>
   !(info.CgroupVersion === '1' && info.SecurityOptions?.includes('name=rootless'));
 
 export interface ContainerState {
+  /** The id of its first process, as the engine sees it. */
+  readonly Pid?: number;
   readonly Status:
     | 'created'
     | 'running'
@@ -307,6 +315,23 @@ export class DockerClient {
       if (error instanceof DockerApiError) return {};
       throw error;
     }
+  }
+
+  /** Reads what `docker stats` shows. Returns null if the engine has no control groups. */
+  async measure(id: string): Promise<ResourceSample | null> {
+    // Without `one-shot`, the engine would wait for a second sample.
+    const { cpu_stats: cpu, memory_stats: memory } = await this.#get<{
+      readonly cpu_stats?: { readonly cpu_usage?: { readonly total_usage?: number } };
+      readonly memory_stats?: { readonly usage?: number; readonly stats?: Record<string, number> };
+    }>(`/containers/${id}/stats`, { stream: false, 'one-shot': true });
+    if (!memory?.usage) return null;
+    const cpuMs = (cpu?.cpu_usage?.total_usage ?? 0) / 1e6;
+    if (memory.stats) return { cpuMs, ...toMemoryFigures(memory.usage, memory.stats) };
+    // Podman does not say how much of the memory is cached files, but the container's group does.
+    const group = findCgroupOf((await this.inspect(id)).State.Pid ?? 0, 'memory');
+    // A worker in a container of its own sees other process ids than the engine.
+    const sample = group?.directory.includes(id) && measureGroup(group.version, group.directory);
+    return { ...(sample || { memoryBytes: memory.usage, anonymousBytes: 0 }), cpuMs };
   }
 
   async isPodman(): Promise<boolean> {

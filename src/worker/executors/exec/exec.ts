@@ -40,7 +40,7 @@ import type {
   ProcessLauncher,
   StartFailure,
 } from './launcher.js';
-import { oomScoreAdjFor } from '../../resources/cgroups.js';
+import { oomScoreAdjFor, type ResourceSample } from '../../resources/cgroups.js';
 import type { ExecUser } from './exec-user.js';
 import { getInitialFileLimit, readProcessKey } from '../../resources/processes.js';
 import { findPrograms } from './preflight.js';
@@ -372,6 +372,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   async startCommand({ command }: ExecSpec, output: CommandOutput): Promise<RunningCommand> {
     const { launchers, program } = this.#context;
     return runBeside(await launchers.createSupervisor(), program, command, output);
+  }
+
+  measure(): Promise<ResourceSample | null> | undefined {
+    if (this.#launcher === null) return undefined;
+    return Promise.resolve(this.#context.group?.measure?.() ?? null);
   }
 
   leftover(): Promise<void> | null {

@@ -16,6 +16,8 @@ import {
   DEFAULT_MAX_PROCESSES,
   readEffectiveLimit,
   maxTaskMemoryMiB,
+  measureGroup,
+  type ResourceSample,
   findOwnCgroup,
   type CgroupPath,
   tryReadFile,
@@ -38,6 +40,8 @@ export interface AttemptCgroup {
    * With `possibly`, a process was killed that may have been one of this attempt.
    */
   outOfMemory(killed: boolean): 'task' | 'node' | 'possibly' | null;
+  /** Missing if the attempt has no group of its own. */
+  measure?(): ResourceSample | null;
   /** Call it when the last process is gone, or soon will be. */
   remove(): void;
 }
@@ -140,6 +144,7 @@ export class CgroupLimits {
         if (countOomKills(this.#version, memory) === 0) return null;
         return memoryMiB > 0 && this.#reachedLimit(memory, memoryMiB * 2 ** 20) ? 'task' : 'node';
       },
+      measure: () => measureGroup(this.#version, memory),
       remove: () => this.#remove(directories),
     };
     try {

@@ -10,6 +10,7 @@ import type { HandlersOptions } from '../options.js';
 import { toSummary } from '../services/views.js';
 import { computeImageVolumeAlerts } from './image-volume-alerts.js';
 import { computeFailingQueueAlerts, computeQueueAlerts } from './queue-alerts.js';
+import { computeMemoryAlerts } from './memory-alerts.js';
 import { computeScheduleAlerts } from './schedule-alerts.js';
 import { computeServiceAlerts } from './service-alerts.js';
 import { computeNodeProblemAlerts } from './node-alerts.js';
@@ -57,6 +58,7 @@ export function computeAlerts(
     ...computeWorkflowAlerts(state, replica.finished, scope, replica.clusterMs()),
     ...computeServiceAlerts(services, at),
     ...computeProxyAlerts(replica, scope),
+    ...computeMemoryAlerts(replica, scope),
     ...computeSpreadAlerts(state, services),
     ...computeImageVolumeAlerts(state, scope, replica.clusterMs()),
     ...(cluster.nodes.ready > 0

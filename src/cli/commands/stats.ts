@@ -1,0 +1,73 @@
+import { type Command, Option } from 'commander';
+import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
+import type { TaskUsage } from '../../protocol/schemas/usage.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { resolveId } from '../lib/names.js';
+import { formatCount, printList, printStderr } from '../lib/output.js';
+import { omitUndefined, parseId, parseInteger, parseOptional } from '../lib/parse.js';
+import { column, formatItems, numberColumn } from '../lib/table.js';
+import { describeGrowth, usageColumns } from '../lib/usage.js';
+
+interface Flags extends ClusterFlags {
+  readonly service?: string;
+  readonly queue?: string;
+  readonly node?: string;
+  readonly order?: 'memory' | 'cpu';
+  readonly limit: string;
+}
+
+export const command = (): Command =>
+  createClusterCommand(
+    'stats',
+    'Show the CPU (in cores) and the memory of running tasks and instances of services, each next to its limit. Those that use the most memory come first.',
+  )
+    .argument('[id]', 'only this task or instance')
+    .option('--service <name>', 'only the instances of this service')
+    .option('--queue <name>', 'only the jobs of this queue')
+    .option('--node <id>', 'only what runs on this node')
+    .addOption(new Option('--order <key>', 'what to sort by').choices(['memory', 'cpu']))
+    .option('--limit <n>', 'the maximum number of tasks, up to 1000', '50')
+    .action((id: string | undefined, flags: Flags) => {
+      const query = omitUndefined({
+        taskId: parseOptional(parseId, id, 'task'),
+        queue: parseOptional(parseId, flags.queue, '--queue'),
+        nodeId: parseOptional(parseId, flags.node, '--node'),
+        order: flags.order,
+        limit: parseInteger(flags.limit, '--limit', 1, 1000),
+      });
+      return withClient(flags, async (client) => {
+        const serviceId = flags.service && (await resolveId(client, 'service', flags.service));
+        const { tasks, total } = await client.cluster.getUsage({
+          ...query,
+          ...(serviceId && { serviceId }),
+        });
+        printList(
+          flags,
+          tasks,
+          formatTasks,
+          id ? `${id} is not running` : 'no such task is running',
+        );
+        if (total > tasks.length)
+          printStderr(`the first ${tasks.length} of ${formatCount(total)}; see --limit`);
+      });
+    });
+
+const formatShare = ({ memoryMiB, memoryLimitMiB }: TaskUsage): string =>
+  memoryMiB === null || memoryLimitMiB === null
+    ? '-'
+    : `${Math.round((100 * memoryMiB) / memoryLimitMiB)}%`;
+
+const formatDetail = (usage: TaskUsage): string =>
+  usage.unavailable === null
+    ? (describeGrowth(usage) ?? '-')
+    : UNAVAILABLE_USAGE[usage.unavailable].short;
+
+const formatTasks = (tasks: readonly TaskUsage[]): string =>
+  formatItems(tasks, [
+    column('ID', ({ id }) => id),
+    column('SERVICE/QUEUE', ({ serviceId, queue }) => serviceId ?? queue),
+    column('NODE', ({ nodeId }) => nodeId),
+    ...usageColumns((usage: TaskUsage) => usage),
+    numberColumn('MEMORY%', formatShare),
+    column('DETAIL', formatDetail, { shrinks: true }),
+  ]);

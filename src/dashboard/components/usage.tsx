@@ -1,0 +1,148 @@
+/** The CPU and memory of running tasks and of services, next to their limits. */
+import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/task-usage.js';
+import type { QueryOf } from '../../protocol/http.js';
+import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
+import { useQuery } from '../hooks.js';
+import { duration, memory, pluralize } from '../text.js';
+import { Section } from './common.js';
+import { FactList } from './fact-list.js';
+import { Meter } from './meter.js';
+import type { Column } from './table.js';
+
+const POLL_MS = 3000;
+
+type Figures = TaskUsage | ServiceUsage;
+
+/** Null before the first response, and while there is no leader: old figures would look current. */
+export function useUsage(query: QueryOf<'getUsage'>): Usage | null {
+  const { response, error } = useQuery('getUsage', { query }, POLL_MS);
+  return error === null ? response : null;
+}
+
+function Amount({
+  used,
+  limit,
+  text,
+  isHigh = false,
+}: {
+  readonly used: number;
+  readonly limit: number | null;
+  readonly text: string;
+  readonly isHigh?: boolean;
+}) {
+  return (
+    <span class={isHigh ? 'usage error' : 'usage'}>
+      {text}
+      {limit !== null && <Meter percent={(100 * used) / limit} />}
+    </span>
+  );
+}
+
+function Cpu({ figures }: { readonly figures: Figures | undefined }) {
+  if (figures?.cpuMillis == null) return <span class="quiet">–</span>;
+  const { cpuMillis, cpuLimitMillis: limit } = figures;
+  const unit = limit === null ? 'cores' : `of ${pluralize(limit / 1000, 'core')}`;
+  return (
+    <Amount used={cpuMillis} limit={limit} text={`${(cpuMillis / 1000).toFixed(2)} ${unit}`} />
+  );
+}
+
+function Memory({ figures }: { readonly figures: Figures | undefined }) {
+  if (figures?.memoryMiB == null) {
+    const reason = figures && 'unavailable' in figures && figures.unavailable;
+    if (!reason) return <span class="quiet">{figures === undefined ? '–' : 'not measured'}</span>;
+    return <small title={UNAVAILABLE_USAGE[reason].text}>{UNAVAILABLE_USAGE[reason].short}</small>;
+  }
+  const { memoryMiB, memoryLimitMiB: limit } = figures;
+  const text = memory(memoryMiB) + (limit === null ? '' : ` of ${memory(limit)}`);
+  const isHigh = limit !== null && memoryMiB >= limit * HIGH_MEMORY_SHARE;
+  return <Amount used={memoryMiB} limit={limit} text={text} isHigh={isHigh} />;
+}
+
+/** The columns for a table whose rows have the ids of these tasks or services. */
+export function usageColumns(all: readonly Figures[] = []): Column<{ readonly id: string }>[] {
+  const byId = new Map(all.map((each) => [each.id, each]));
+  return [
+    { title: 'CPU', isLabelled: true, cell: ({ id }) => <Cpu figures={byId.get(id)} /> },
+    { title: 'Memory', isLabelled: true, cell: ({ id }) => <Memory figures={byId.get(id)} /> },
+  ];
+}
+
+const [WIDTH, HEIGHT] = [240, 48];
+
+/** A line of an instance's memory over time, in which a leak is a slope. The top is its limit. */
+function MemoryTrend({ usage }: { readonly usage: TaskUsage }) {
+  const { memoryHistory, memoryMiB, memoryLimitMiB, measuredAt } = usage;
+  const [first] = memoryHistory;
+  if (first === undefined || memoryMiB === null || measuredAt === null || measuredAt <= first.at)
+    return null;
+  const points = [...memoryHistory, { at: measuredAt, memoryMiB }];
+  const top = Math.max(1, memoryLimitMiB ?? 0, ...points.map((point) => point.memoryMiB));
+  const line = points.map(
+    (point) =>
+      `${(WIDTH * (point.at - first.at)) / (measuredAt - first.at)},${HEIGHT * (1 - point.memoryMiB / top)}`,
+  );
+  return (
+    <figure class="memory-trend">
+      <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">
+        <polygon points={`0,${HEIGHT} ${line.join(' ')} ${WIDTH},${HEIGHT}`} />
+        <polyline points={line.join(' ')} />
+      </svg>
+      <figcaption>
+        <small>
+          From {memory(first.memoryMiB)} to {memory(memoryMiB)} in {duration(measuredAt - first.at)}
+        </small>
+      </figcaption>
+    </figure>
+  );
+}
+
+const MAX_TRENDS = 4;
+
+/** For the page of a service. `tasks` are its instances, those with the most memory first. */
+export function MemoryTrends({ tasks = [] }: { readonly tasks: readonly TaskUsage[] | undefined }) {
+  const shown = tasks.filter((each) => each.memoryMiB !== null && each.memoryHistory.length > 1);
+  const reasons = new Set(tasks.flatMap(({ unavailable }) => unavailable ?? []));
+  reasons.delete('notMeasuredYet');
+  if (shown.length === 0 && reasons.size === 0) return null;
+  return (
+    <Section
+      title="Memory over time"
+      aside={
+        shown.length > MAX_TRENDS ? `the ${MAX_TRENDS} instances that use the most` : undefined
+      }
+    >
+      {[...reasons].map((reason) => (
+        <p key={reason} class="quiet">
+          {UNAVAILABLE_USAGE[reason].text}
+        </p>
+      ))}
+      <div class="memory-trends">
+        {shown.slice(0, MAX_TRENDS).map((usage) => (
+          <div key={usage.id}>
+            <span class="id">{usage.id}</span>
+            <MemoryTrend usage={usage} />
+          </div>
+        ))}
+      </div>
+    </Section>
+  );
+}
+
+/** For the page of a running task. */
+export function TaskUsageSection({ id }: { readonly id: string }) {
+  const usage = useUsage({ taskId: id })?.tasks[0];
+  if (usage === undefined) return null;
+  return (
+    <Section title="CPU and memory">
+      {usage.unavailable === null ? (
+        <div class="task-usage">
+          <FactList facts={{ CPU: <Cpu figures={usage} />, Memory: <Memory figures={usage} /> }} />
+          <MemoryTrend usage={usage} />
+        </div>
+      ) : (
+        <p class="quiet">{UNAVAILABLE_USAGE[usage.unavailable].text}</p>
+      )}
+    </Section>
+  );
+}

@@ -1,0 +1,131 @@
+import type { TaskEntry } from '../../../cluster/state/state.js';
+import { nodeId as toNodeId, type NodeId } from '../../../model/ids.js';
+import { queueOf } from '../../../model/queue.js';
+import { inScope } from '../../../model/scope.js';
+import type { UnavailableUsage } from '../../../model/task-usage.js';
+import type { QueryOf } from '../../../protocol/http.js';
+import type { ServiceUsage, TaskUsage } from '../../../protocol/schemas/usage.js';
+import type { MeasuredTask, TaskUsages } from '../../leadership/task-usage.js';
+import type { Replica } from '../../replica/replica.js';
+import type { Caller } from '../access/roles.js';
+import { implement } from '../api.js';
+import type { HandlersOptions } from './options.js';
+import { requireLeadership, requireTask } from './reads.js';
+import { requireVisibleService } from './services/rights.js';
+
+type UsageQuery = QueryOf<'getUsage'>;
+
+/** PERF: one pass over the running tasks, which builds views only for those within the limit. */
+export const usageHandlers = ({ replica }: HandlersOptions) =>
+  implement({
+    getUsage: async ({ query }, { caller = null }) => {
+      await replica.read();
+      const { taskUsage } = requireLeadership(replica);
+      const { order = 'memory', limit = 100 } = query;
+      const measured: { readonly task: TaskEntry; readonly value: number }[] = [];
+      const others: TaskEntry[] = [];
+      const services = new Map<string, ServiceUsage>();
+      let total = 0;
+      for (const task of listCandidates(replica, query, caller)) {
+        if (!matches(task, query, caller)) continue;
+        total++;
+        const used = taskUsage.get(task)?.used;
+        if (used !== undefined)
+          measured.push({ task, value: order === 'cpu' ? used.cpuMillis : used.memoryMiB });
+        else if (others.length < limit) others.push(task);
+        if (task.options.kind === 'instance') addInstance(services, task, used);
+      }
+      if (limit > 0) measured.sort((a, b) => b.value - a.value);
+      const tasks = [...measured.slice(0, limit).map(({ task }) => task), ...others];
+      return {
+        tasks: tasks.slice(0, limit).map((task) => toTaskUsage(task, taskUsage)),
+        total,
+        services: [...services.values()].sort((a, b) => (a.id < b.id ? -1 : 1)),
+      };
+    },
+  });
+
+/** The smallest set of tasks that has all that can match. */
+function listCandidates(replica: Replica, query: UsageQuery, caller: Caller | null): TaskEntry[] {
+  const { tasks, services, nodes } = replica.state;
+  const find = (ids: Iterable<TaskEntry['id']>) => [...ids].flatMap((id) => tasks.get(id) ?? []);
+  if (query.taskId !== undefined) return find([requireTask(replica, query.taskId, caller).id]);
+  if (query.serviceId !== undefined) {
+    const { id } = requireVisibleService(replica, query.serviceId, caller);
+    return find(services.instancesOf(id).keys());
+  }
+  if (query.nodeId !== undefined)
+    return [...(nodes.get(toNodeId(query.nodeId))?.assigned.values() ?? [])];
+  if (query.kind === 'instance') return find(services.instances.keys());
+  return [...nodes.values()].flatMap(({ assigned }) => [...assigned.values()]);
+}
+
+function matches(task: TaskEntry, query: UsageQuery, caller: Caller | null): boolean {
+  const { state, nodeId } = task.status;
+  const { kind, serviceId } = task.options;
+  const queue = queueOf(task);
+  return (
+    state === 'running' &&
+    nodeId !== null &&
+    inScope(caller?.queues, queue) &&
+    (query.kind ?? kind) === kind &&
+    (query.nodeId ?? nodeId) === nodeId &&
+    (query.serviceId ?? serviceId) === serviceId &&
+    (query.queue === undefined || (query.queue === queue && kind === 'job'))
+  );
+}
+
+function addInstance(
+  services: Map<string, ServiceUsage>,
+  { options: { serviceId, resources } }: TaskEntry,
+  used: MeasuredTask['used'],
+): void {
+  const id = serviceId as string;
+  const sum = services.get(id) ?? {
+    id,
+    instances: 0,
+    measured: 0,
+    cpuMillis: null,
+    cpuLimitMillis: null,
+    memoryMiB: null,
+    memoryLimitMiB: null,
+  };
+  services.set(id, sum);
+  sum.instances++;
+  if (used === undefined) return;
+  // During an update, only some instances may have a limit. The service as a whole then has none.
+  const addLimit = (before: number | null, limit: number): number | null =>
+    limit === 0 || (before === null && sum.measured > 0) ? null : (before ?? 0) + limit;
+  sum.cpuLimitMillis = addLimit(sum.cpuLimitMillis, resources.cpuMillis);
+  sum.memoryLimitMiB = addLimit(sum.memoryLimitMiB, resources.memoryMiB);
+  sum.cpuMillis = (sum.cpuMillis ?? 0) + used.cpuMillis;
+  sum.memoryMiB = (sum.memoryMiB ?? 0) + used.memoryMiB;
+  sum.measured++;
+}
+
+function toTaskUsage(task: TaskEntry, usages: TaskUsages): TaskUsage {
+  const measured = usages.get(task);
+  const { resources, serviceId } = task.options;
+  // The resources of a handler are reserved, but nothing limits the handler to them.
+  const isLimited = task.run.type !== 'handler';
+  return {
+    id: task.id,
+    nodeId: task.status.nodeId as NodeId,
+    queue: queueOf(task),
+    serviceId,
+    cpuMillis: measured?.used?.cpuMillis ?? null,
+    cpuLimitMillis: (isLimited && resources.cpuMillis) || null,
+    memoryMiB: measured?.used?.memoryMiB ?? null,
+    memoryLimitMiB: (isLimited && resources.memoryMiB) || null,
+    unavailable: measured?.used === undefined ? explainAbsence(task, usages) : null,
+    measuredAt: measured?.used === undefined ? null : measured.at,
+    memoryHistory: [...(measured?.history ?? [])],
+  };
+}
+
+function explainAbsence(task: TaskEntry, usages: TaskUsages): UnavailableUsage {
+  if (task.run.type === 'handler') return 'sharedProcess';
+  if (usages.hasOldWorker(task.status.nodeId as NodeId)) return 'oldWorker';
+  if (usages.get(task) === undefined) return 'notMeasuredYet';
+  return task.run.type === 'exec' ? 'noControlGroup' : 'noEngineStats';
+}

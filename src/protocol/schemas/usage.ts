@@ -1,0 +1,81 @@
+import { type Static, Type } from 'typebox';
+import {
+  type AttemptUsage,
+  UNAVAILABLE_USAGE,
+  type UnavailableUsage,
+} from '../../model/task-usage.js';
+import { Id, Nullable, Query } from './common.js';
+
+const Amount = Type.Integer({ minimum: 0, maximum: 2 ** 40 });
+const Figure = (description: string) => Nullable(Type.Integer({ description }));
+
+export const AttemptUsageSchema = Type.Unsafe<AttemptUsage>(
+  Type.Object({
+    taskId: Id,
+    epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+    used: Type.Optional(
+      Type.Object({ cpuMillis: Amount, memoryMiB: Amount, anonymousMiB: Amount }),
+    ),
+  }),
+);
+
+const FIGURES = {
+  cpuMillis: Figure('Busy thousandths of a core, on average over the last few seconds'),
+  cpuLimitMillis: Figure('The CPU limit. Null without a limit'),
+  memoryMiB: Figure('Memory in use, without inactive cached files, as in `docker stats`'),
+  memoryLimitMiB: Figure('The memory limit. Null without a limit'),
+};
+
+export const TaskUsageSchema = Type.Object({
+  id: Type.String(),
+  nodeId: Type.String(),
+  queue: Type.String(),
+  serviceId: Nullable(Type.String()),
+  ...FIGURES,
+  unavailable: Nullable(
+    Type.Unsafe<UnavailableUsage>(
+      Type.Enum(Object.keys(UNAVAILABLE_USAGE), {
+        description: 'Why `cpuMillis` and `memoryMiB` are null',
+      }),
+    ),
+  ),
+  measuredAt: Figure('When the leader got the figures, in milliseconds since 1970'),
+  memoryHistory: Type.Array(Type.Object({ at: Type.Integer(), memoryMiB: Type.Integer() }), {
+    description:
+      'Only for an instance of a service: up to 32 earlier figures, oldest first. They begin at its start, or when the leader took over',
+  }),
+});
+/**
+ * The CPU and memory of a running task, next to its limits. CPU is in thousandths of a core. If
+ * `cpuMillis` and `memoryMiB` are null, `unavailable` has the reason.
+ */
+export type TaskUsage = Static<typeof TaskUsageSchema>;
+
+export const ServiceUsageSchema = Type.Object({
+  id: Type.String(),
+  instances: Type.Integer({ description: 'How many of its instances run' }),
+  measured: Type.Integer({ description: 'How many of those have figures' }),
+  ...FIGURES,
+});
+/** The sums over the measured instances of a service. All figures are null if none is measured. */
+export type ServiceUsage = Static<typeof ServiceUsageSchema>;
+
+export const UsageSchema = Type.Object({
+  tasks: Type.Array(TaskUsageSchema, { description: 'Those without figures come last' }),
+  total: Type.Integer({ description: 'How many running tasks match, also beyond `limit`' }),
+  services: Type.Array(ServiceUsageSchema, {
+    description: 'The sums over the matching instances of each service, also beyond `limit`',
+  }),
+});
+/** The running tasks that use the most memory or CPU, and the sums for each service. */
+export type Usage = Static<typeof UsageSchema>;
+
+export const UsageQuerySchema = Query({
+  taskId: Id,
+  serviceId: Id,
+  queue: Id,
+  nodeId: Id,
+  kind: Type.Enum(['job', 'instance'], { description: 'Default: all kinds' }),
+  order: Type.Enum(['memory', 'cpu'], { description: 'The highest first. Default: memory' }),
+  limit: Type.Integer({ minimum: 0, maximum: 1000, description: 'Default: 100' }),
+});

@@ -1,0 +1,104 @@
+/** What the leader does with the CPU and memory that workers report for their tasks. */
+import t from '../../exact-tap.js';
+import { callerOf, type FakeWorker, ServiceCluster } from './helpers.js';
+
+const used = (memoryMiB: number, cpuMillis = 100, anonymousMiB = memoryMiB) => ({
+  cpuMillis,
+  memoryMiB,
+  anonymousMiB,
+});
+const MACHINE = { cpuMillis: 0, totalCpuMillis: 1000, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
+
+async function open() {
+  const c = await ServiceCluster.open([]);
+  await c.join('w1', 'a', 10, { capacity: { cpuMillis: 8000, memoryMiB: 8000, slots: 10 } });
+  const resources = { cpu: 0.5, memory: '100MiB' };
+  const { instances } = await c.deploy('web', { replicas: 2, resources, queue: 'shop' });
+  await c.call('submitTask', { body: { id: 'job', run: { type: 'exec', argv: ['x'] } } });
+  await c.call('submitTask', { body: { id: 'mail', run: { type: 'handler', name: 'work' } } });
+  await c.elapse(500);
+  const send = (taskUsage?: object[], node = 'w1') => {
+    const { session } = c.workers.get(node) as FakeWorker;
+    const body = { session, items: [], usage: MACHINE, ...(taskUsage && { taskUsage }) };
+    return c.call('reportNode', { params: { id: node }, body });
+  };
+  const item = (taskId: string, figures?: object) => {
+    const { attempts } = c.workers.get('w1') as FakeWorker;
+    const { epoch } = [...attempts.values()].find((each) => each.taskId === taskId) ?? {};
+    return { taskId, epoch, ...(figures && { used: figures }) };
+  };
+  const get = (query: object = {}, context = {}) => c.call('getUsage', { query }, context);
+  const [first, second] = instances.map(({ id }) => id) as [string, string];
+  return { c, send, item, get, first, second };
+}
+
+t.test('figures are sorted, summed and filtered, and never written to the log', async (t) => {
+  const { c, send, item, get, first, second } = await open();
+  const { revision } = c.state;
+  await send([item(first, used(20)), item(second, used(70)), item('job', used(30, 900))]);
+  t.equal(c.state.revision, revision);
+  const limits = { cpuLimitMillis: 500, memoryLimitMiB: 100 };
+  t.match(await get(), {
+    tasks: [
+      { id: second, nodeId: 'w1', serviceId: 'web', memoryMiB: 70, ...limits, unavailable: null },
+      { id: 'job', queue: 'default', cpuMillis: 900, memoryLimitMiB: null, memoryHistory: [] },
+      { id: first },
+      { id: 'mail', memoryMiB: null, unavailable: 'sharedProcess' },
+    ],
+    services: [{ id: 'web', instances: 2, measured: 2, memoryMiB: 90, memoryLimitMiB: 200 }],
+  });
+  t.match(await get({ order: 'cpu', limit: 1 }), { tasks: [{ id: 'job' }], total: 4 });
+  t.match(await get({ queue: 'work' }), { tasks: [{ id: 'mail' }], services: [] });
+  t.match(await get({ kind: 'instance', limit: 0 }), { tasks: [], total: 2 });
+  t.match(await get({ nodeId: 'other' }), { total: 0 });
+
+  const team = callerOf('read', ['default']);
+  t.match(await get({}, team), { tasks: [{ id: 'job' }], total: 1, services: [] });
+  t.match(await get({ nodeId: 'w1' }, team), { total: 1 });
+  await t.rejects(get({ taskId: first }, team), { code: 'taskNotFound' });
+  await t.rejects(get({ serviceId: 'web' }, team), { code: 'serviceNotFound' });
+});
+
+t.test('a task without figures has a reason', async (t) => {
+  const { c, send, item, get } = await open();
+  const getReason = async () => (await get({ taskId: 'job' })).tasks[0]?.unavailable;
+  t.equal(await getReason(), 'notMeasuredYet');
+  await send();
+  t.equal(await getReason(), 'oldWorker');
+  await send([item('job')]);
+  t.equal(await getReason(), 'noControlGroup');
+  await send([{ ...item('job', used(1)), epoch: 9999 }]);
+  t.equal(await getReason(), 'notMeasuredYet', 'the figures of another attempt do not count');
+  await c.join('w2', 'a');
+  await send([item('job', used(1))], 'w2');
+  t.equal(await getReason(), 'notMeasuredYet', 'nor do those from another node');
+});
+
+t.test('a leak shows in a bounded history, and raises an alert near the limit', async (t) => {
+  const { c, send, item, get, first } = await open();
+  const getAlerts = async (context = {}) => {
+    // Alerts may be a second old.
+    await c.elapse(1100);
+    const { alerts } = await c.call('getAlerts', {}, context);
+    return alerts.filter(({ code }) => code === 'serviceMemoryHigh');
+  };
+  for (let memoryMiB = 1; memoryMiB < 90; memoryMiB++) {
+    await send([item(first, used(memoryMiB))]);
+    await c.elapse(500);
+  }
+  const history = (await get({ taskId: first })).tasks[0]?.memoryHistory ?? [];
+  t.ok(history.length >= 16 && history.length <= 32, `${history.length} points`);
+  t.equal(history[0]?.memoryMiB, 1);
+  t.ok((history.at(-1)?.memoryMiB as number) > 84);
+  t.same(await getAlerts(), []);
+  await send([item(first, used(99, 0, 30))]);
+  t.same(await getAlerts(), [], 'cached files, as of a database, are no danger');
+  await send([item(first, used(93))]);
+  t.match(await getAlerts(), [
+    { subject: 'web', about: 'services/web', text: /93 of its 100 MiB/ },
+  ]);
+  t.same(await getAlerts(callerOf('read', ['default'])), []);
+  await c.call('restartService', { params: { id: 'web' }, body: {} });
+  await c.elapse(60_000);
+  t.same(await getAlerts(), [], 'the alert ends with its instance');
+});

@@ -39,7 +39,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: the cluster is down, or not monitored'
+          summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: either the cluster is down, or it is not being monitored'
           runbook_url: docs/operations/runbook.md#quoratetargetsmissing
       - alert: QuorateManagerDown
         expr: up{component="manager"} == 0
@@ -63,13 +63,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} cannot vote: its disk was damaged, and is not repaired yet'
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} cannot vote: its data was damaged, and has not been repaired yet'
           runbook_url: docs/operations/runbook.md#quoratemanagerrepairing
       - alert: QuorateStateDiverged
         expr: quorate_state_diverged == 1
         labels: { severity: critical }
         annotations:
-          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is out of service: its state differs from that of the majority'
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is out of service: its state differs from the state of most other managers'
           runbook_url: docs/operations/runbook.md#quoratestatediverged
       - alert: QuorateStateMismatch
         # A third digest may still be on its way.
@@ -77,7 +77,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: 'The managers of cluster {{ $labels.cluster }} have different states, and no majority shows which is right'
+          summary: 'The managers of cluster {{ $labels.cluster }} have different states, and there is no majority that shows which state is right'
           runbook_url: docs/operations/runbook.md#quoratestatemismatch
       - alert: QuorateBackupOverdue
         expr: >-
@@ -86,14 +86,14 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} makes backups, and {{ if gt $value 1e9 }}none has succeeded{{ else }}the newest is {{ humanizeDuration $value }} old{{ end }}'
+          summary: 'Cluster {{ $labels.cluster }} is set up to make backups, but {{ if gt $value 1e9 }}no backup has succeeded{{ else }}the newest backup is {{ humanizeDuration $value }} old{{ end }}'
           runbook_url: docs/operations/runbook.md#quoratebackupoverdue
       - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: 'The leadership of cluster {{ $labels.cluster }} moved {{ $value | printf "%.0f" }} times in half an hour'
+          summary: 'The leader of cluster {{ $labels.cluster }} has changed {{ $value | printf "%.0f" }} times in half an hour'
           runbook_url: docs/operations/runbook.md#quoratefrequentleaderchanges
       - alert: QuorateClockSkew
         expr: cluster:quorate_clock_skew_seconds > 1
@@ -107,28 +107,28 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'The {{ $labels.kind }} of cluster {{ $labels.cluster }} take {{ humanizePercentage $value }} of their size limit: at the limit, new ones are rejected'
+          summary: 'The {{ $labels.kind }} of cluster {{ $labels.cluster }} take {{ humanizePercentage $value }} of their size limit. When the limit is reached, requests that need more space will be rejected'
           runbook_url: docs/operations/runbook.md#quoratestatenearlyfull
       - alert: QuorateDiskFull
         expr: quorate_storage_free_bytes / quorate_storage_size_bytes < 0.1 or (quorate_storage_free_bytes / quorate_storage_size_bytes and quorate_storage_nearly_full == 1)
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: 'The disk of manager {{ $labels.name }} of cluster {{ $labels.cluster }} has {{ humanizePercentage $value }} left: a manager whose disk is full stops'
+          summary: 'The disk of manager {{ $labels.name }} of cluster {{ $labels.cluster }} has {{ humanizePercentage $value }} free space left. The manager will stop if the disk fills up'
           runbook_url: docs/operations/runbook.md#quoratediskfull
       - alert: QuorateDiskSlow
         expr: cluster_name:quorate_storage_write_duration_seconds:p99_5m > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'One in a hundred writes of manager {{ $labels.name }} of cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
+          summary: 'The slowest 1% of the disk writes of manager {{ $labels.name }} of cluster {{ $labels.cluster }} take {{ humanizeDuration $value }} or more'
           runbook_url: docs/operations/runbook.md#quoratediskslow
       - alert: QuorateEventLoopSlow
         expr: quorate_event_loop_delay_seconds{component="manager"} > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is too busy: its timers are {{ humanizeDuration $value }} late'
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is too busy: its event loop is running {{ humanizeDuration $value }} late'
           runbook_url: docs/operations/runbook.md#quorateeventloopslow
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiration_timestamp_seconds - time() < 14 * 86400
@@ -145,7 +145,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'One in a hundred submits to cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
+          summary: 'The slowest 1% of the submits to cluster {{ $labels.cluster }} take {{ humanizeDuration $value }} or more'
           runbook_url: docs/operations/runbook.md#quoratehighsubmitlatency
       - alert: QuorateHighErrorRate
         expr: cluster:quorate_http_requests_failed:ratio5m > 0.05
@@ -159,7 +159,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} rejects requests, because it gets more than it can handle'
+          summary: 'Cluster {{ $labels.cluster }} is rejecting requests, because it receives more requests than it can handle'
           runbook_url: docs/operations/runbook.md#quorateoverloaded
 
   - name: quorate-tasks
@@ -176,7 +176,7 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} no longer succeeds'
+          summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} is failing: its recent runs have not succeeded'
           runbook_url: docs/operations/runbook.md#quorateschedulefailing
       - alert: QuorateQueueFailing
         expr: max by (cluster, queue) (quorate_queue_failing) > 0
@@ -192,7 +192,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} fail'
+          summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} are failing'
           runbook_url: docs/operations/runbook.md#quoratehightaskfailurerate
 
   - name: quorate-services
@@ -213,7 +213,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has only {{ $value }} healthy instances, fewer than it should'
+          summary: 'Service {{ $labels.service }} of cluster {{ $labels.cluster }} has only {{ $value }} healthy instances, which is fewer than it should have'
           runbook_url: docs/operations/runbook.md#quorateservicedegraded
       - alert: QuorateServiceBlocked
         expr: >-
@@ -258,7 +258,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value }} nodes of cluster {{ $labels.cluster }} are lost: their tasks run elsewhere'
+          summary: '{{ $value }} nodes of cluster {{ $labels.cluster }} are lost: their workers stopped responding, so their tasks are moved to other nodes'
           runbook_url: docs/operations/runbook.md#quoratenodeslost
       - alert: QuorateNodeDegraded
         expr: max by (cluster, node) (quorate_node_degraded) > 0
@@ -272,14 +272,14 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails most tasks of one kind, whose last attempts wait for another node'
+          summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails most tasks of one kind, so those tasks are waiting for another node before they use their last attempt'
           runbook_url: docs/operations/runbook.md#quoratenodefailing
       - alert: QuorateTasksStuck
         expr: max by (cluster) (quorate_tasks_stuck) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: '{{ $value }} tasks of cluster {{ $labels.cluster }} do not stop, and keep their slots and keys'
+          summary: '{{ $value }} tasks of cluster {{ $labels.cluster }} are stuck: they were asked to stop, but are still running and holding their slots and keys'
           runbook_url: docs/operations/runbook.md#quoratetasksstuck
       - alert: QuorateWorkerDown
         expr: up{component="worker"} == 0
@@ -294,5 +294,5 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: 'Worker {{ $labels.name }} runs, and cluster {{ $labels.cluster }} does not know it: it gets no tasks'
+          summary: 'Worker {{ $labels.name }} is running, but is not registered with cluster {{ $labels.cluster }}, so it gets no tasks'
           runbook_url: docs/operations/runbook.md#quorateworkernotconnected

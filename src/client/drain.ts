@@ -80,6 +80,6 @@ async function rejectStuck(source: DrainSource, { id: nodeId }: NodeView): Promi
   if (ids.length > 0)
     throw new QuorateError(
       'drainIncomplete',
-      `tasks on node ${nodeId} are stuck: stop its worker, or run quorate cancel --force ${ids.join(' ')}`,
+      `tasks on node ${nodeId} are stuck: stop the worker of that node, or run quorate cancel --force ${ids.join(' ')}`,
     );
 }

@@ -110,6 +110,6 @@ export async function* follow(
 
 const toCompactedError = ({ cursor }: EventLine): CompactedError =>
   new CompactedError(
-    `this reader was too slow: events that it had not read were deleted. The next ones begin after ${cursor}`,
+    `this reader was too slow: events that it had not read were deleted. The remaining events begin after ${cursor}`,
     cursor,
   );

@@ -100,7 +100,7 @@ export function parseResponse<Name extends RouteName>(
     if (status === 413)
       return rejected(
         'bodyTooLarge',
-        `${label}: the body is too large for a proxy: raise its limit`,
+        `${label}: the body is too large for a proxy: raise the body size limit of the proxy`,
       );
   }
   const rejection = parseProblem(label, status, text);

@@ -154,11 +154,11 @@ export async function execute<Name extends RouteName>(
   if (isWrite(name) && ambiguous)
     throw new QuorateError(
       'outcomeUnknown',
-      `${summary} It may have been carried out: repeating it with the same id is safe.`,
+      `${summary} The request may have been carried out: repeating it with the same id is safe.`,
     );
   throw new QuorateError(
     code,
-    `${summary} ${code === 'overloaded' ? 'Send less, or try again later.' : 'Check that a majority of the managers runs and can be reached.'}`,
+    `${summary} ${code === 'overloaded' ? 'Send fewer requests, or try again later.' : 'Check that a majority of the managers is running and can be reached.'}`,
   );
 }
 
@@ -182,7 +182,7 @@ function checkRetryWindow(elapsedMs: number, windowMs: number): void {
   if (elapsedMs <= USABLE_WINDOW_SHARE * windowMs) return;
   throw new QuorateError(
     'outcomeUnknown',
-    `the submit may have been carried out ${Math.round(elapsedMs)} ms ago. It is not repeated, because the managers may forget a task after ${windowMs} ms. Submit it again with the same id if its queue keeps finished tasks for longer, or raise --retry-window.`,
+    `the submit may have been carried out ${Math.round(elapsedMs)} ms ago. It is not repeated, because the managers may forget a task after ${windowMs} ms, and the task could then run twice. If the queue keeps finished tasks for longer than that, you can safely submit the task again with the same id. To let the client retry for longer, raise --retry-window.`,
   );
 }
 

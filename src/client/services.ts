@@ -92,8 +92,8 @@ function hasEnded(service: ServiceView, version: number): boolean {
     const isPreflight = isPreflightId(failure.instanceId);
     const stays =
       isTask || isPreflight || hasOnlyWaited
-        ? 'applying it again retries it'
-        : `the cluster keeps starting it${version === 1 ? '' : ': no earlier version has served, or it may have changed the data of one'}`;
+        ? 'you can retry the rollout by applying the service again'
+        : `the cluster keeps starting it${version === 1 ? '' : ': there is no rollback, because no earlier version has served, or because this version may have changed the data that an earlier version needs'}`;
     const outcome =
       rollout.state === 'failed'
         ? stays

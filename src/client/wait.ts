@@ -41,7 +41,7 @@ export class WaitTimeoutError extends Error {
   /** The client creates it after it has waited for `timeoutMs`. */
   constructor(id: string, timeoutMs: number, task: TaskView | null) {
     super(
-      `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or ask explain('${id}') why`,
+      `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or call explain('${id}') to find out why`,
     );
     this.name = 'WaitTimeoutError';
     this.task = task;

@@ -132,7 +132,7 @@ export class Workflow<
     if (this.#isSubmitted)
       throw new QuorateError(
         'invalidRequest',
-        `workflow ${this.id} was submitted, and cannot grow: submit another that depends on it`,
+        `workflow ${this.id} was submitted, and cannot grow any more: to add tasks, submit another workflow that depends on it`,
       );
     const { dependsOn, ...task } =
       typeof taskOrName === 'string'

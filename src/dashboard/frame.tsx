@@ -77,7 +77,7 @@ export function Frame({
         <SetSubject.Provider value={setSubject}>{children}</SetSubject.Provider>
       </main>
       <footer class="quiet">
-        Times are in {LOCAL_ZONE}, the time zone of this browser, unless they name another.
+        Times are in {LOCAL_ZONE}, the time zone of this browser, unless another time zone is shown.
       </footer>
     </>
   );

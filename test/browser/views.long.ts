@@ -233,7 +233,7 @@ t.test(
     const { page, wrong } = await openPage(browser, `${address}/`);
     await page.getByRole('link', { name: '100,000' }).waitFor();
     t.equal(await page.getByRole('region', { name: 'Queues' }).getByRole('rowheader').count(), 10);
-    await page.getByText('100,000 tasks of x can run on no node.').waitFor();
+    await page.getByText('100,000 tasks of x cannot run on any node.').waitFor();
     await page.getByRole('link', { name: '5,000 queues' }).click();
     await page.getByText('the 50 most urgent of 5,000').waitFor();
     t.equal(await page.getByRole('rowheader').first().innerText(), 'x');

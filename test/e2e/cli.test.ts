@@ -717,7 +717,7 @@ t.test('the CLI commands', async (t) => {
     t.match(status.stdout, /leader +m1\n/);
     const alerts = await cluster.client.cluster.getAlerts();
     t.ok(alerts.some(({ code }) => code === 'taskUnschedulable'));
-    t.match(status.stdout, /^problem \[taskUnschedulable\]: .* can run on no node/m);
+    t.match(status.stdout, /^problem \[taskUnschedulable\]: .* cannot run on any node/m);
     t.match(
       status.stdout,
       /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +LAG +DISK FREE\nm1 +https:/,

@@ -49,7 +49,10 @@ export class SecretsApi {
     // The request names a version, so that its retry does not undo it.
     const secret = (await this.list(application)).find((each) => each.name === name);
     if (version === undefined && secret?.previousVersion === null)
-      throw new QuorateError('secretConflict', `secret ${id} has no previous value: set one`);
+      throw new QuorateError(
+        'secretConflict',
+        `secret ${id} has no previous value: set a new value instead`,
+      );
     const body = { version: version ?? secret?.previousVersion ?? 1 };
     return this.#caller.request('revertSecret', { params: { id }, body });
   }

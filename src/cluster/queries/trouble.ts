@@ -74,7 +74,7 @@ export function listTrouble(state: ClusterState, scope?: Scope): Alert[] {
 
 function describeDegraded({ id, failureRates }: NodeEntry): Alert {
   const work = failureRates.filter(isDegraded).map((rate) => rate.work);
-  const text = `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and gets fewer of them until it does as well. Check its worker's log.`;
+  const text = `Node ${id} is degraded for ${work.join(', ')}: it fails tasks that other nodes complete, and will get fewer of these tasks until they succeed there as often as elsewhere. Check its worker's log.`;
   return createAlert('nodeDegraded', id, text, `nodes/${encodeURIComponent(id)}`);
 }
 

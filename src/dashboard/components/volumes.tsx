@@ -24,7 +24,7 @@ export function Volumes({
     .sort((a, b) => Number(a.problem === null) - Number(b.problem === null));
   if (volumes.length === 0) return null;
   return (
-    <Section title="Volumes" aside="each is on one node, and is not replicated">
+    <Section title="Volumes" aside="each volume is stored on one node, and is not replicated">
       <ErrorMessage error={error} />
       <Table
         class="stacked"

@@ -154,7 +154,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
       <ErrorMessage error={error} />
       <p class="quiet">
         {count === 0
-          ? 'No failed task matches. A task counts only when it has no attempt left.'
+          ? 'No failed task matches. A task counts as failed only when it has no attempt left.'
           : `${pluralize(count, 'failed task')} in ${pluralize(groups.length, 'group')}, the largest first.`}
         {!isComplete && (
           <>

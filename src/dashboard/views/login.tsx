@@ -41,8 +41,9 @@ export function Login({ error, done }: { readonly error: ApiError; readonly done
       </Form>
       <ErrorMessage error={login.error} />
       <p class="quiet">
-        An admin can make one that only reads: <code>quorate tokens create NAME --role read</code>.
-        On a machine that is logged in, <code>quorate dashboard</code> needs none.
+        An admin can create a read-only token: <code>quorate tokens create NAME --role read</code>.
+        On a machine that is logged in, <code>quorate dashboard</code> opens the dashboard without
+        asking for a token.
       </p>
     </main>
   );

@@ -51,7 +51,8 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
         <>
           {Object.values(queue.counts).every((tasks) => tasks === 0) && (
             <p class="quiet">
-              This queue has no tasks. Any name is a queue, so check its spelling.
+              This queue has no tasks. Queues do not have to be created first, so a misspelled name
+              also shows an empty queue. Check the spelling.
             </p>
           )}
           <Failing queue={queue} />

@@ -17,8 +17,8 @@ import { getCondition } from '../../model/task-condition.js';
 
 const OVERLAPS = {
   allow: 'Runs may overlap',
-  skip: 'A run is skipped while the last one is unfinished',
-  replace: 'A run replaces an unfinished one',
+  skip: 'A run is skipped if the previous run has not finished',
+  replace: 'A new run replaces a run that has not finished',
 };
 
 type Props = { readonly schedule: ScheduleView };

@@ -47,7 +47,7 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
         <Table columns={COLUMNS} rows={nodes.slice(0, SHOWN)} keyOf={({ nodeId }) => nodeId} />
       )}
       {hasObstacles && nodes.length > SHOWN && (
-        <p class="quiet">Only the {SHOWN} nodes that miss least are shown.</p>
+        <p class="quiet">Only the {SHOWN} nodes with the fewest obstacles are shown.</p>
       )}
     </Section>
   );

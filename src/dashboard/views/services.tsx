@@ -57,8 +57,8 @@ export function Services({ scope }: ViewProps) {
       />
       {services.length > MAX_ROWS && (
         <p class="quiet">
-          These are {MAX_ROWS} of {count(services.length)}, with those in trouble first. Find others
-          by their name.
+          These are {MAX_ROWS} of {count(services.length)}, starting with the services that have
+          problems. Find others by their name.
         </p>
       )}
       <Volumes

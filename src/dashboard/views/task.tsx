@@ -114,7 +114,7 @@ function Notices({ task }: PartProps) {
   const { serviceId: service } = task;
   const stopping =
     task.stuckAt > 0
-      ? 'Stuck: its code does not stop, and keeps its slots and its key.'
+      ? 'Stuck: its code does not stop, so the task still holds its slots and its key.'
       : task.cancelRequested && 'It is being cancelled.';
   return (
     <>

@@ -58,7 +58,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
           <button
             type="button"
             class="first"
-            title="Runs the tasks again that have failed or were cancelled, and those after them"
+            title="Runs the failed and cancelled tasks again, and the tasks that depend on them"
             disabled={act.busy}
             onClick={() => act.run(() => callApi('retryTask', { params }))}
           >

@@ -48,7 +48,7 @@ export function Workflows({ query, scope }: ViewProps) {
       {workflows?.length === 0 && (
         <p class="quiet">
           {next !== null
-            ? 'None so far. Older ones have not been searched yet.'
+            ? 'None so far. Older workflows have not been searched yet.'
             : isFiltered
               ? 'No such workflows.'
               : `No workflows or arrays${scope === undefined ? '' : ' in your queues'} yet. Submit one with quorate submit --file FILE.`}

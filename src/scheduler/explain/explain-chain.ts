@@ -51,7 +51,9 @@ export function explainChain(
     if (stale) {
       const { id } = stale.target;
       chain.push(id);
-      sentences.push(`Task ${node.id} ends at ${time(node.graceUntil)} unless ${id} is retried.`);
+      sentences.push(
+        `Task ${node.id} will end at ${time(node.graceUntil)} unless ${id} is retried.`,
+      );
       return done([`Retry the dependency: quorate retry ${id}.`]);
     }
     let id = findNext(state, node);
@@ -81,14 +83,17 @@ function describeWait(node: GraphNode): string {
   if ((workflow?.record.stop ?? getStop(node)) !== null) return 'It is being cancelled.';
   const unfinished = edges.filter(({ target }) => target.end === null).length;
   if (unfinished > 0) return `It waits for ${unfinished} of its ${edges.length} dependencies.`;
-  if (open > 0) return 'Its dependencies have ended, but a task before them has not.';
+  if (open > 0)
+    return 'Its dependencies have ended, but an earlier task that they depend on has not.';
   if (parent?.isOpen === false) return `It waits until its workflow ${parent.record.id} may start.`;
-  if (waitsForRetry(node)) return 'It runs again once the tasks that follow it have ended.';
+  if (waitsForRetry(node)) return 'It will run again once the tasks that depend on it have ended.';
   if (waitingIndex >= 0)
     return `Its array runs at most ${parent?.spec?.array?.maxParallel} elements at once.`;
-  if (joined !== null) return 'It will end as the task that has its unique key does.';
-  if (waitsForKey) return 'It waits for the task that has its unique key.';
-  if (workflow === null) return 'It is about to look at its unique key, or to end.';
+  if (joined !== null)
+    return 'Another task has the same unique key, and this task will end with the same outcome.';
+  if (waitsForKey) return 'It waits for another task that has the same unique key.';
+  if (workflow === null)
+    return 'The task is about to check whether its unique key is free, or is about to end.';
   return `It waits for ${workflow.members.size + workflow.record.unexpanded} of its tasks.`;
 }
 

@@ -37,7 +37,7 @@ export const describeUndo = ({ id, status }: Task): string[] =>
   status.undoReason === null || status.closing !== null
     ? []
     : [
-        `It ${status.cancelRequested ? 'was cancelled' : 'has missed its deadline'}, and its handler runs on to undo its work. To end it without that: quorate cancel --force ${id}.`,
+        `It ${status.cancelRequested ? 'was cancelled' : 'has missed its deadline'}, and its handler is still running to undo its work. To end the task without undoing its work: quorate cancel --force ${id}.`,
       ];
 
 /** What a suspended task waits for, and how to end that. */
@@ -60,7 +60,7 @@ export function explainSuspension(
     return `Wait, or try step ${JSON.stringify(name)} again now: quorate retry ${task.id}.`;
   };
   return {
-    summary: `Suspended, without a slot. It waits for ${describeWaits(waits)}${limit}.`,
+    summary: `Suspended, and not using a worker slot. It waits for ${describeWaits(waits)}${limit}.`,
     unblock: waits.slice(0, MAX_LISTED).map(toAdvice),
     waitsFor: listOpenChildren(state, task)
       .slice(0, MAX_LISTED)

@@ -201,9 +201,9 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
   const facts: string[] = [];
   if (status.preemption !== null) {
     const { by, count: times } = status.preemption;
-    const safe = times >= MAX_PREEMPTIONS ? ' It is not preempted again.' : '';
+    const safe = times >= MAX_PREEMPTIONS ? ' The task will not be preempted again.' : '';
     facts.push(
-      `It was preempted ${count(times, 'time')}, last for ${formatPreemptor(canSee(by.queue) ? by : null)}.${safe}`,
+      `It was preempted ${count(times, 'time')}, most recently for ${formatPreemptor(canSee(by.queue) ? by : null)}.${safe}`,
     );
   }
   const own = scheduler?.reservations.firm
@@ -211,7 +211,7 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
     .find(({ holder }) => holder.id === id);
   if (own !== undefined)
     facts.push(
-      `It starts when the tasks that are being stopped on node ${own.node.id} have ended.`,
+      `The task will start when the tasks that are being stopped on node ${own.node.id} have ended.`,
     );
   return facts;
 }
@@ -219,21 +219,22 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
 const NOT_CONNECTED: Reason = {
   code: 'nodeNotConnected',
   detail:
-    'its worker is not connected: it comes back, or the node is lost when its lease has run out',
+    'its worker is not connected: unless the worker reconnects before its lease runs out, the node will be declared lost',
 };
 
 const SLOWED: Reason = {
   code: 'nodeSlowed',
   detail:
-    'the node is slowed: it fails such tasks more often than others, and starts them at intervals',
+    'the node is slowed: tasks of this kind fail there more often than on other nodes, so they are only started at intervals',
 };
 const FAILING: Reason = {
   code: 'nodeSlowed',
-  detail: 'the node fails most such tasks, so this one keeps its last attempt for another node',
+  detail: 'the node fails most such tasks, so this task keeps its last attempt for another node',
 };
 const AVOIDED: Reason = {
   code: 'nodeAvoided',
-  detail: 'this node or one like it rejected the task, which waits for a better one',
+  detail:
+    'this node or a similar node rejected the task, so the task is waiting for a more suitable node',
 };
 
 const STOP_CAUSES: Record<StopCause, string> = {
@@ -279,11 +280,11 @@ function stateSummary(task: Task, nowMs: number): string {
   const last = task.status.attempts.at(-1);
   const tries = `attempt ${task.status.attempt} of ${attemptLimit(task)}`;
   if (task.status.revocation !== null)
-    return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. It ends when its lease has run out.`;
+    return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. The attempt will end when its lease has run out.`;
   const cause = getStopCause(task);
   const progress =
     task.status.stuckAt > 0
-      ? 'but its code is stuck: quorate cancel --force releases what it holds'
+      ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
       : 'its worker is stopping it';
   const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
   switch (task.status.state) {
@@ -328,14 +329,14 @@ function pendingSummary(
     sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
   if (state.uniqueKeys.getBlocker(task) !== null)
     sentences.push(
-      `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, which has its unique key.`,
+      `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, because that task has the same unique key.`,
     );
   const since =
     state.paused.get(toClusterPause(schedulingQueueOf(task))) ??
     state.paused.get(schedulingQueueOf(task));
   if (since !== undefined)
     sentences.push(
-      `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}: nothing is started.`,
+      `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}, so the task cannot start.`,
     );
   const blocker = findStartBlocker(state, position, nowMs);
   if (blocker?.reason === 'limit') sentences.push(describeLimit(task, blocker, time));
@@ -344,14 +345,16 @@ function pendingSummary(
     sentences.push(`The quota of its ${quota.of} is spent until ${time(quota.until)}.`);
   const keeper = blocker === null ? scheduler?.findKeeper(task, nowMs) : undefined;
   if (keeper !== undefined)
-    sentences.push(`The next start under its limits is kept for task ${keeper.id}.`);
+    sentences.push(`The next start that the limits allow is kept for task ${keeper.id}.`);
   const next = nextDeadline(task);
   if (next !== null)
     sentences.push(
-      `It fails if it has not ${next.deadline === 'startDeadline' ? 'begun' : 'ended'} by ${time(next.at)} (${next.deadline}).`,
+      `The task will fail if it has not ${next.deadline === 'startDeadline' ? 'begun' : 'ended'} by ${time(next.at)} (${next.deadline}).`,
     );
   if (position.queued === 'quarantined')
-    sentences.push('Its worker process ended while it ran, so it must now run alone.');
+    sentences.push(
+      'The worker process ended while this task was running, so the task must now run alone.',
+    );
   const fit = verdicts.filter(fitting).length;
   const busy = verdicts.filter(onlyBusy).length;
   const slowed = verdicts.find(only('nodeSlowed'));
@@ -374,7 +377,7 @@ function pendingSummary(
   else if (fit > 0) sentences.push(`${count(fit, 'node')} of ${verdicts.length} could run it now.`);
   else if (slowed?.reasons.includes(FAILING))
     sentences.push(
-      `Node ${slowed.node.id} has room, but fails most such tasks, so this one keeps its last attempt for another node.`,
+      `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`,
     );
   else if (slowed !== undefined)
     sentences.push(
@@ -385,11 +388,13 @@ function pendingSummary(
       `${count(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`,
     );
   else if (scheduler?.firstWriters.waiting.has(position.schedulingClass))
-    sentences.push('Its volume is created on the node that has room at its turn.');
+    sentences.push(
+      'Its volume does not exist yet. When it is the turn of this task, the volume will be created on a node that has room.',
+    );
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
   if (verdicts.length > MAX_LISTED_NODES)
     sentences.push(
-      `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, nearest to fitting first.`,
+      `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, starting with the nodes that have the fewest obstacles.`,
     );
   return sentences.join(' ');
 }
@@ -430,7 +435,7 @@ function formatFacts(
     facts.push(
       group === ''
         ? `It is number ${position} in queue ${queueOf(task)}.`
-        : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any others.`,
+        : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any other groups.`,
     );
   for (const { queue, running, pending, maxPriority } of competing)
     facts.push(
@@ -442,7 +447,7 @@ function formatFacts(
     );
   if (recentWaits !== null)
     facts.push(
-      `Waits of the last ${count(recentWaits.count, 'start')} in its queue: mean ${formatDuration(recentWaits.meanMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
+      `Waiting time of the last ${count(recentWaits.count, 'start')} in its queue: mean ${formatDuration(recentWaits.meanMs)}, longest ${formatDuration(recentWaits.maxMs)}.`,
     );
   return facts;
 }
@@ -491,7 +496,7 @@ function advice(
   const blocker = findStartBlocker(state, position, nowMs);
   if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
   else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')
-    help.push(`Wait, or end that now: quorate queues resume ${queue}.`);
+    help.push(`Wait, or end the postponement now: quorate queues resume ${queue}.`);
   else if (blocker?.limit)
     help.push(`Wait, or change ${blocker.limit} with quorate queues set ${queue}.`);
   if (blocker?.reason === 'limit' && findSpentQuota(position, nowMs) !== null)
@@ -520,12 +525,12 @@ function advice(
   if (owned !== undefined)
     return [
       ...help,
-      `A service writes to volume ${owned.name}, and keeps it between its instances: scale that service to 0. A task that only reads needs readOnly.`,
+      `A service writes to volume ${owned.name}, and keeps it even between one instance and the next: scale that service to 0. If this task only reads the volume, set readOnly.`,
     ];
   if (verdicts.some(has('volumeBusy')))
     return [
       ...help,
-      'Wait until that writer ends, or stop it. A task that only reads needs readOnly.',
+      'Wait until that writer ends, or stop it. If this task only reads the volume, set readOnly.',
     ];
   if (verdicts.every(has('secretMissing'))) {
     const missing = formatSecrets(missingSecrets(position.schedulingClass, verdicts));
@@ -545,7 +550,9 @@ function advice(
     if (keeper !== undefined)
       help.push(`Wait until task ${keeper.id} has got its reserved node, or cancel it.`);
     else if (blocker === null)
-      help.push('Nothing is needed: a node is free, and the task gets it unless others go first.');
+      help.push(
+        'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.',
+      );
     return help;
   }
   const busy = verdicts.find(onlyBusy);
@@ -556,7 +563,7 @@ function advice(
     const found = verdicts.find(only(code));
     if (found !== undefined) help.push(format(found.node.id));
   };
-  const suffices = 'nothing else keeps the task from it';
+  const suffices = 'nothing else keeps the task from running there';
   adviseOn(
     'nodeNotConnected',
     (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
@@ -564,17 +571,19 @@ function advice(
   adviseOn(
     'nodeSlowed',
     (id) =>
-      `Check the errors of node ${id}: it returns to full speed once such tasks succeed there, or its worker restarts.`,
+      `Check the errors of node ${id}: the node will return to full speed once such tasks succeed there, or when its worker restarts.`,
   );
   if (verdicts.some(only('outOfScope')) && !verdicts.some(onlyBusy))
-    help.push('Start a worker with a join token that covers its queue and its handler.');
+    help.push(
+      'Start a worker with a join token that covers the queue and the handler of this task.',
+    );
   adviseOn('nodeDraining', (id) => `Undrain node ${id}: ${suffices}.`);
   adviseOn('nodePaused', (id) => `Call worker.resume() on node ${id}: ${suffices}.`);
   const lostNodes = verdicts.filter(only('nodeLost'));
   const lost = lostNodes.find((verdict) => !unknownSize(verdict)) ?? lostNodes[0];
   if (lost !== undefined)
     help.push(
-      `Bring the worker of node ${lost.node.id} back: ${unknownSize(lost) ? 'what it will offer is not known' : suffices}.`,
+      `Bring the worker of node ${lost.node.id} back: ${unknownSize(lost) ? 'its capacity is not known until then' : suffices}.`,
     );
   adviseOn(
     'noCapacity',
@@ -583,11 +592,11 @@ function advice(
   const unlabelled = verdicts.find(only('labelMismatch'));
   if (unlabelled !== undefined)
     help.push(
-      `Give node ${unlabelled.node.id} or another one the required labels: ${constraints.map(formatConstraint).join('; ')}.`,
+      `Give node ${unlabelled.node.id} or another node the required labels: ${constraints.map(formatConstraint).join('; ')}.`,
     );
   else if (verdicts.every(has('labelMismatch')))
     help.push(
-      `No node satisfies the constraints: add one with ${constraints.map(formatConstraint).join('; ')}.`,
+      `No node satisfies the constraints: add a node with ${constraints.map(formatConstraint).join('; ')}.`,
     );
   const sized = verdicts.filter((verdict) => !unknownSize(verdict));
   if (
@@ -595,7 +604,7 @@ function advice(
     sized.every((verdict) => INSUFFICIENT.some((code) => has(code)(verdict)))
   ) {
     help.push(
-      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add one with at least ${formatSize(position.options)}, or request fewer resources.`,
+      `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add a node with at least ${formatSize(position.options)}, or request fewer resources.`,
     );
   }
   if (help.length === 0)

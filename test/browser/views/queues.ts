@@ -26,7 +26,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await row('mail').getByRole('link').click();
   await page.reload();
   const cause = page.getByRole('region', { name: 'Why tasks wait' });
-  t.match(await cause.innerText(), /rate limit: .*tasks are due.*a higher rate would/is);
+  t.match(await cause.innerText(), /rate limit: .*tasks are due.*raise the rate limit/is);
   await page.getByText("The leader's record begins on").waitFor();
   await demo.inspect(t, page, 'queue');
   await page.getByRole('link', { name: '24 hours' }).click();

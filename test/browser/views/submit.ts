@@ -152,7 +152,7 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
   }
 
   await openCopy(page, address, 'release-1:deploy');
-  await page.getByText('It runs alone').waitFor();
+  await page.getByText('The new task runs on its own').waitFor();
   await page.getByText('More options').click();
   await fill(page, { [MORE]: JSON.stringify({ labels }) });
   const { workflowId, dependsOn } = await submit(page, demo);

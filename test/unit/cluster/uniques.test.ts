@@ -61,7 +61,7 @@ t.test(
     t.same(c.place(), {}, 'c waits for b to finish');
     t.match(
       explain(c.state, c.task('c')).summary,
-      /It waits until task b has ended, which has its unique key/,
+      /It waits until task b has ended, because that task has the same unique key/,
     );
     t.match(c.one(submit('x', unique()), 'uniqueConflict'), { holder: 'c' });
     c.submit('d', { ...unique('replace'), delay: 50 });

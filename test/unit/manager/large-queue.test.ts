@@ -25,7 +25,7 @@ t.test('a queue without a worker does not stop the schedule of another', async (
       ?.alerts()
       .map(({ text }) => text)
       .join(),
-    /Queue orphan holds over half of the limit, so its submits/,
+    /Queue orphan holds over half of the limit, so new tasks for this queue are rejected/,
   );
 });
 

@@ -57,7 +57,7 @@ t.test('services that need attention are listed worst first', async (t) => {
     ),
     [
       'bad Service broken has 0 of 2 instances healthy. Version 3 failed: exit code 1',
-      'bad Service restarted has 2 of 2 instances healthy, but one was restarted just now: see quorate services restarted.',
+      'bad Service restarted has 2 of 2 instances healthy, but an instance was restarted just now: see quorate services restarted.',
       'bad Service short has 1 of 2 instances healthy: see quorate services short.',
       'warn Service back has 2 of 2 instances healthy. Version 3 failed and was rolled back: exit code 1',
       'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
@@ -111,11 +111,11 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   apply(1, { type: 'assign', pairs: plan(state, 10) });
   const gone = {
     subject: 'a',
-    text: '2 tasks of gone can run on no node. Start a worker that has the handler gone.',
+    text: '2 tasks of gone cannot run on any node. Start a worker that has the handler gone.',
   };
   const large = {
     about: 'tasks/large',
-    text: /^Task large can run on no node. No node is large enough: add one with at least 2 slots/,
+    text: /^Task large cannot run on any node. No node is large enough: add a node with at least 2 slots/,
   };
   t.match(computeUnschedulableAlerts(state), [gone, large]);
   apply(
@@ -123,7 +123,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
   t.match(computeUnschedulableAlerts(state).slice(3), [
-    { subject: null, text: 'Tasks of 2 more kinds can run on no node.' },
+    { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
   ]);
   apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');

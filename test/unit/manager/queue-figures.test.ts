@@ -106,9 +106,15 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   ]);
   t.equal(queues?.listed.length, 10);
   t.match(alerts, [
-    { text: /^Queue mail is late \(rate limit: 1 a minute\): 3 tasks wait/, about: 'queues/mail' },
-    { text: 'Queue mail is full with 3 pending tasks, and rejects submits.', about: 'queues/mail' },
-    { text: 'Queue reports is paused by ann, and 5 tasks wait.', about: 'queues/reports' },
+    {
+      text: /^Queue mail is late \(rate limit: 1 a minute\): 3 tasks are waiting/,
+      about: 'queues/mail',
+    },
+    {
+      text: 'Queue mail is full with 3 pending tasks, so new tasks are rejected.',
+      about: 'queues/mail',
+    },
+    { text: 'Queue reports is paused by ann, and 5 tasks are waiting.', about: 'queues/reports' },
   ]);
   t.equal(alerts.length, 3);
 

@@ -460,7 +460,7 @@ t.test(
     t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notBootstrapped');
     t.equal(sim.leader.replica.state.tasks.size, 0);
     t.match((await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts, [
-      { code: 'bootstrapping', text: /bootstrapping.*before 3 managers vote/ },
+      { code: 'bootstrapping', text: /bootstrapping.*until 3 managers have joined as voters/ },
     ]);
     reported(2, 0);
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');

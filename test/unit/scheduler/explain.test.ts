@@ -118,7 +118,7 @@ t.test('explain lists all work that competes for the same nodes, and no other', 
     'It is number 2 in queue mail.',
     'On the same nodes, queue transcode has 4 running and 246 pending, up to priority 0.',
     'On the same nodes, queue mail has 0 running and 2 more pending, up to priority 0.',
-    'Waits of the last 100 starts in its queue: mean 50 s, longest 100 s.',
+    'Waiting time of the last 100 starts in its queue: mean 50 s, longest 100 s.',
   ]);
   t.notMatch(
     JSON.stringify(why(c, 'mail1', { canSee: (name) => name === 'mail' })),

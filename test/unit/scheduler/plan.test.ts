@@ -465,7 +465,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
       reasons: [{ code: 'labelMismatch', detail: 'wanted zone in [x, y], has zone=z' }],
     },
   ]);
-  t.match(why('a').unblock, [/Give node n or another one the required labels: zone in \[x, y\]/]);
+  t.match(why('a').unblock, [/Give node n or another node the required labels: zone in \[x, y\]/]);
   c.register('n', { labels: { zone: 'x' }, capacity: { slots: 1 } });
   t.match(why('a'), {
     summary: /1 node of 1 could run it now/,
@@ -497,18 +497,20 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   });
   c.submit('later', { runAt: c.at + 70, startDeadline: c.at + 80 });
   t.match(why('later'), {
-    summary: /It waits until 1000080 \(its runAt\)\. It fails if it has not begun by 1000090/,
+    summary:
+      /It waits until 1000080 \(its runAt\)\. The task will fail if it has not begun by 1000090/,
     unblock: [/Wait until 1000080/],
   });
   c.submit('delayed', { delay: 70, deadline: c.at + 100 });
   t.match(why('delayed'), {
-    summary: /It waits until 1000080 \(its delay\)\. It fails if it has not ended by 1000110/,
+    summary:
+      /It waits until 1000080 \(its delay\)\. The task will fail if it has not ended by 1000110/,
     unblock: [/Wait until 1000080/],
   });
   c.submit('huge', { resources: { memoryMiB: 1_000_000 } });
   t.match(why('huge'), {
     summary: /None of 1 node can run it/,
-    unblock: [/No node is large enough: add one with at least 1000000 MiB of memory and 1 slot/],
+    unblock: [/No node is large enough: add a node with at least 1000000 MiB of memory and 1 slot/],
     nodes: [{ reasons: [{ code: 'memoryInsufficient' }] }],
   });
   c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
@@ -545,14 +547,14 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     'ok',
   );
   t.match(why('b'), {
-    unblock: [/^Bring the worker of node n back: what it will offer is not known/],
+    unblock: [/^Bring the worker of node n back: its capacity is not known until then/],
     nodes: [{ reasons: [{ code: 'nodeLost' }] }],
   });
   c.register('small', { labels: { zone: 'x' }, capacity: { slots: 1 } });
   t.match(why('huge'), {
     unblock: [
-      /node n back: what it will offer is not known/,
-      /^No node whose size is known is large enough: add one with .* 1000000 MiB/,
+      /node n back: its capacity is not known until then/,
+      /^No node whose size is known is large enough: add a node with .* 1000000 MiB/,
     ],
     nodes: [{ nodeId: 'n' }, { nodeId: 'small', reasons: [{ code: 'memoryInsufficient' }] }],
   });

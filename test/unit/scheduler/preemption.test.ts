@@ -178,7 +178,7 @@ t.test('the room belongs to the waiting work, also under a new leader', async (t
   t.match(why('u').reservation, { nodeId: 'n', taskId: 'u' });
   t.match(why('b'), {
     summary: /it is preempted/,
-    facts: ['It was preempted 1 time, last for task u.'],
+    facts: ['It was preempted 1 time, most recently for task u.'],
   });
   t.same(c.end('b'), ['+u']);
 });

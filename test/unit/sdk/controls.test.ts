@@ -151,7 +151,7 @@ t.test('a postponed group waits alone and in order, until its time or a resume',
   t.match(await client.explain('b2'), { summary: /postponed its group b until 2030-01-01 01:00/ });
   t.match(await client.queues.get('call'), {
     pendingReasons: { limit: 3, backoff: 1 },
-    bottleneck: { detail: 'single groups are postponed, or at their limits' },
+    bottleneck: { detail: 'some groups are postponed, or have reached their own limits' },
   });
   await cluster.advance('119s');
   await client.queues.resume('call');

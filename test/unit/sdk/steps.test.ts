@@ -71,7 +71,8 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
   await submit('fulfil', null, { maxAttempts: 1, unique: 'order' });
   t.equal(await outcomeOf('fulfil', '1d'), 'suspended');
   t.match(await client.explain('fulfil'), {
-    summary: /^Suspended, without a slot\. It waits for signal "packed", at most until 2033-05-20/,
+    summary:
+      /^Suspended, and not using a worker slot\. It waits for signal "packed", at most until 2033-05-20/,
     facts: ['Finished steps: 1, most recently "charge".'],
     unblock: ['Send the signal: quorate signal fulfil "packed".'],
   });

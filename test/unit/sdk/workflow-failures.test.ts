@@ -149,7 +149,7 @@ t.test('a cleanup waits for everything before it, and explain names that', async
   ]);
   await cluster.advance('2s');
   t.match(await client.explain('w:cleanup'), {
-    summary: /a task before them/,
+    summary: /an earlier task that they depend on has not/,
     waitsFor: ['w:test'],
   });
   t.equal(await outcomeOf('w'), 'failed failed succeeded failed succeeded');

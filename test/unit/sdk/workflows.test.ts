@@ -396,7 +396,10 @@ t.test('D13: a member stays in its graph, and ends as the holder of its key does
   const sum = flow.add('sum', undefined, { dependsOn: [shared] });
   t.match(await flow.submit(), { size: 3 });
   await cluster.advance('2s');
-  t.match(await client.explain('w:shared'), { summary: /will end as/, waitsFor: ['holder'] });
+  t.match(await client.explain('w:shared'), {
+    summary: /will end with the same outcome/,
+    waitsFor: ['holder'],
+  });
   await cluster.advance('1s');
   t.strictSame(
     [await shared.result(), await sum.result(), started],

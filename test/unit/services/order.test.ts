@@ -170,7 +170,7 @@ t.test('a first version stays held after a failure, even if the task is deleted'
   await c.elapse(2000);
   const failed = await c.get('api');
   t.match(failed, { state: 'degraded', instances: [], blocked: /apply the service again/ });
-  await t.rejects(wait(failed), { message: /applying it again retries it/ });
+  await t.rejects(wait(failed), { message: /retry the rollout by applying the service again/ });
   await t.rejects(c.call('restartService', { params, body: {} }), { code: 'serviceConflict' });
   t.match(await c.apply('api', release('1')), { changes: [{ action: 'update', version: 1 }] });
   await c.crash(await untilMigrating(c), 0);

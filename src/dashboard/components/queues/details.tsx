@@ -13,16 +13,18 @@ import { formatReason } from '../../conditions.js';
 const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   clusterPaused: 'No task starts until the cluster is resumed.',
   paused: 'No task starts until the queue is resumed.',
-  postponed: 'Resuming the queue ends this early.',
-  concurrency: 'More workers would not help; a higher concurrency would.',
-  rateLimit: 'More workers would not help; a higher rate would.',
+  postponed: 'To end the postponement early, resume the queue.',
+  concurrency:
+    'More workers would not help. To run more tasks at once, raise the concurrency limit.',
+  rateLimit: 'More workers would not help. To start tasks faster, raise the rate limit.',
   halted: 'Retry that task, or continue without it: quorate queues resume QUEUE --after TASK.',
-  ordered: 'A slow or delayed task holds up the later ones of its group.',
+  ordered: 'A slow or delayed task holds up the later tasks in the same group.',
   perGroup:
     'More workers would not help. The list of groups below shows who is held back, and by which tasks. If those tasks hang, cancel them or give them a timeout. If they are healthy, a higher limit for each group would help.',
-  capacity: 'More workers would help, or a higher weight than that of other queues.',
-  nodeSlowed: 'The page of that node shows its errors.',
-  noSuchNode: 'The page of a pending task says what is missing.',
+  capacity:
+    'More workers would help. You can also give this queue a higher weight than the other queues.',
+  nodeSlowed: 'Open the page of the slowed node to see its errors.',
+  noSuchNode: 'Open a pending task to see what the nodes are missing.',
 };
 
 /** Nothing unless nearly all attempts of the queue fail. */
@@ -63,7 +65,7 @@ export function Cause({
             `The quota is spent until ${formatDateTime(spentUntil)}. ${SPENT_QUOTA_ADVICE} `}
           {bottleneck.code === 'perGroup' &&
             isQuota(settings.perGroup.rateLimit) &&
-            `The page of a task says whether its group has spent its quota, and until when. ${SPENT_QUOTA_ADVICE} `}
+            `Open a task to see whether its group has spent its quota, and until when. ${SPENT_QUOTA_ADVICE} `}
           {['capacity', 'nodeSlowed'].includes(bottleneck.code) && seesNodes ? (
             <a href={linkTo(['nodes'])}>Show the nodes</a>
           ) : (
@@ -114,7 +116,7 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
     (reason) => pendingReasons[reason] > 0,
   );
   return (
-    <Section title="Tasks" aside="finished ones as long as they are kept">
+    <Section title="Tasks" aside="finished tasks are counted until they are deleted">
       <table>
         <tbody>
           {row('Pending', counts.pending, 'pending')}
@@ -161,8 +163,8 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
     'Rate of a group': formatRate(perGroup.rateLimit),
     'Max pending': formatLimit(maxPending),
     Weight: String(weight),
-    Retention: retention.join(', ') || 'that of the cluster',
-    'Defaults of tasks': defaults.join(', ') || 'none',
+    Retention: retention.join(', ') || 'the default of the cluster',
+    'Task defaults': defaults.join(', ') || 'none',
     ...Object.fromEntries(
       formatOptions(QUEUE_ROWS, others, formatDateTime).map(([label, text]) => [
         capitalize(label),

@@ -60,7 +60,8 @@ function Gaps({ history }: { readonly history: QueueHistory }) {
         Shaded times were not recorded.
         {recordedSince > startAt &&
           ` The leader's record begins on ${formatDateTime(recordedSince)}.`}
-        {wasLeftOut && ' When many queues are active, it keeps those with the largest backlog.'}
+        {wasLeftOut &&
+          ' When many queues are active, the leader records only the queues with the largest backlog.'}
       </small>
     </p>
   );

@@ -61,8 +61,8 @@ export function LimitsDialog({
           {input('weight', 'Weight', '1')}
         </fieldset>
         <p class="quiet">
-          Changes apply at once to waiting tasks, and stop no running one. Write a period as 1s, 5m
-          or 1h.
+          Changes apply to waiting tasks at once. Tasks that are already running will not be
+          stopped. Write a period as 1s, 5m or 1h.
         </p>
         <ErrorMessage error={save.error} />
         <div class="buttons">

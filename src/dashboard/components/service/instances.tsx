@@ -36,8 +36,8 @@ export function Instances({
       />
       {counts.total > instances.length && (
         <p class="quiet">
-          These are {instances.length} of {count(counts.total)}, with those that are not healthy
-          first. <a href={linkTo(['tasks'], { serviceId: id })}>Show all as tasks</a>
+          These are {instances.length} of {count(counts.total)}, starting with the instances that
+          are not healthy. <a href={linkTo(['tasks'], { serviceId: id })}>Show all as tasks</a>
         </p>
       )}
     </Section>

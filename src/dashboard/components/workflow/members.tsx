@@ -100,7 +100,10 @@ function MemberList({
     <>
       <ErrorMessage error={error} />
       {found?.tasks.length === 0 && (
-        <p class="quiet">None found. They have moved on, or were deleted after their retention.</p>
+        <p class="quiet">
+          None found. The tasks have changed state, or were deleted at the end of their retention
+          period.
+        </p>
       )}
       <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
       <div class="flow-states">

@@ -25,7 +25,7 @@ export function Notices({ node }: { readonly node: NodeView }) {
     return (
       <Notice level="bad" title="Lost.">
         Its worker stopped responding <Ago at={node.updatedAt} />, and its tasks went to other
-        nodes. It is ready again when its worker reconnects.
+        nodes. The node will be ready again when its worker reconnects.
       </Notice>
     );
   const suspect = rates.filter(({ work }) => !degraded.includes(work));
@@ -35,8 +35,8 @@ export function Notices({ node }: { readonly node: NodeView }) {
         <Notice level="bad" title="This node fails tasks that other nodes complete.">
           <Rates rates={rates.filter(({ work }) => degraded.includes(work))} />
           <p class="quiet">
-            It gets fewer such tasks until it does as well as they do, or its worker restarts. Drain
-            it to keep all work away.
+            The node will get fewer of these tasks until they succeed here as often as on other
+            nodes, or until its worker restarts. To keep all work away from the node, drain it.
           </p>
         </Notice>
       )}
@@ -44,16 +44,16 @@ export function Notices({ node }: { readonly node: NodeView }) {
         <Notice level="warn" title="Some work keeps failing here.">
           <Rates rates={suspect} />
           <p class="quiet">
-            The cause may be the tasks, not the node. Other nodes are preferred for them.
+            The cause may be the tasks, not the node. Quorate prefers other nodes for these tasks.
             {suspect.some(({ work }) => slowed.includes(work)) &&
-              ' It is slowed: it starts them only at intervals.'}
+              ' This node is slowed: it starts these tasks only at intervals.'}
           </p>
         </Notice>
       )}
       {node.quarantine && <Quarantine {...node.quarantine} />}
       {node.paused && (
         <Notice level="warn" title="Its worker is paused.">
-          It gets no new tasks until its own process resumes it.
+          The node gets no new tasks until the process that runs the worker calls worker.resume().
         </Notice>
       )}
       {state === 'draining' && <Draining node={node} />}

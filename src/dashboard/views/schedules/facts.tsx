@@ -9,10 +9,10 @@ const OUTCOMES: { readonly [Outcome in RunOutcome]: string } = {
   succeeded: 'succeeded',
   failed: 'failed',
   cancelled: 'cancelled',
-  overlap: 'skipped behind an earlier run',
-  paused: 'skipped in a pause',
+  overlap: 'skipped because an earlier run had not finished',
+  paused: 'skipped during a pause',
   missed: 'missed in an outage',
-  expired: 'skipped as too late',
+  expired: 'skipped because it was too late',
   rejected: 'rejected by a full queue',
   changed: 'skipped after a change',
 };

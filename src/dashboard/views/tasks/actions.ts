@@ -40,7 +40,7 @@ function isOverdue({ deadline, startDeadline, attempts }: TaskView): boolean {
 export const RETRY: TaskAction = {
   name: 'Retry',
   done: 'retried',
-  effect: 'They run again, with all their attempts.',
+  effect: 'The tasks will run again, with a full set of attempts.',
   lists: [{ state: 'failed' }, { state: 'cancelled' }],
   // A service runs its instances and its beforeRollout again by itself.
   appliesTo: (task) =>
@@ -53,14 +53,16 @@ export const RETRY: TaskAction = {
 /** No error group shows the tasks that ended because of a failure, so they are retried with it. */
 export const RETRY_GROUP: TaskAction = {
   ...RETRY,
-  effect: 'They run again, with all their attempts. So do tasks that ended because of them.',
+  effect:
+    'The tasks will run again, with a full set of attempts. Tasks that ended because of them will run again too.',
   callBulk: (body) => callApi('retryTasks', { body: { ...body, dependents: true } }),
 };
 
 export const RUN_NOW: TaskAction = {
   name: 'Run now',
   done: 'made due',
-  effect: 'Their delay or backoff ends. Pauses and the limits of their queues still apply.',
+  effect:
+    'The tasks will stop waiting for their delay or backoff. Pauses and the limits of their queues still apply.',
   lists: [
     { state: 'pending', pendingReason: 'scheduled' },
     { state: 'pending', pendingReason: 'backoff' },
@@ -80,7 +82,7 @@ export const cancelTask = (id: string, force: boolean): Promise<TaskView> =>
 export const CANCEL: TaskAction = {
   name: 'Cancel',
   done: 'cancelled',
-  effect: 'Pending tasks end at once. Running ones are stopped by their workers.',
+  effect: 'Pending tasks end at once. Running tasks are stopped by their workers.',
   lists: [{ state: 'pending' }, { state: 'assigned' }, { state: 'running' }],
   appliesTo: (task) => task.finishedAt === null && !task.cancelRequested,
   callBulk: (body) => callApi('cancelTasks', { body: { ...body, reason } }),
@@ -102,7 +104,7 @@ export function describeRunDenial(
   const denial = findDenial(toRights(caller), { run, options: { queue, volumes } });
   if (denial === null) return null;
   if (denial.code === 'scope')
-    return `Your token cannot change this task: it is not for ${denial.subject}.`;
+    return `Your token cannot change this task: the token does not cover ${denial.subject}.`;
   return denial.needs === 'submit'
     ? 'Your token can only read.'
     : 'Your token cannot change programs and containers.';

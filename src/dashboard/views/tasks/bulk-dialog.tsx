@@ -146,7 +146,10 @@ const Confirmation = ({
       </p>
     )}
     {isPartial && (
-      <p>This is the most for one action. Repeat it for the rest, or use the command line.</p>
+      <p>
+        One action cannot change more tasks than this. Repeat the action for the remaining tasks, or
+        use the command line.
+      </p>
     )}
   </div>
 );

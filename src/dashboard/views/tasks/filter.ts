@@ -82,7 +82,10 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   until: TIME,
   group: atMost(128),
   key: atMost(256),
-  fingerprint: [isFingerprint, 'Take its 12 characters from the address of a group.'],
+  fingerprint: [
+    isFingerprint,
+    'A fingerprint has 12 characters. Copy it from the link of a group on the Failures page.',
+  ],
 };
 
 export interface FilterError {

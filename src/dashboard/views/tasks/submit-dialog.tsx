@@ -147,14 +147,14 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
             <p role="alert" class="error">
               {errorText}
               {isTransient(error) &&
-                '. It may have arrived. Submit again: this creates no second task.'}
+                '. The task may have been submitted. You can safely submit again, because that will not create a second task.'}
             </p>
           )}
           {otherId !== null && (
             <p role="alert">
               Nothing new was submitted, because <TaskLink id={otherId} />{' '}
               {otherId === ownId
-                ? 'has arrived before you changed the form.'
+                ? 'was submitted before you changed the form.'
                 : 'has this id or unique key already.'}
             </p>
           )}
@@ -176,7 +176,7 @@ const describeCopy = ({ workflowId, dependsOn, unique }: TaskView): string =>
   [
     'This submits a new task with the same options, but without their start time and deadlines.',
     (workflowId ?? dependsOn) &&
-      'It runs alone: it gets no results, index or parameters from a workflow, and no task waits for it.',
+      'The new task runs on its own: it gets no results, index or parameters from a workflow, and no task waits for it.',
     (unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce') &&
       'It can cancel an unfinished task with the same unique key.',
   ]

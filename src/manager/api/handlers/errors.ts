@@ -38,7 +38,7 @@ export const formatTooEarly = (
   { option, version }: GatedOption,
   { number }: ClusterVersion,
 ): string =>
-  `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;
+  `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when that will happen, and quorate upgrade finish finishes it now`;
 
 /** Throws while managers of the previous release, which know no secrets, may apply the log. */
 export function requireSecrets(state: { readonly version: ClusterVersion }): void {

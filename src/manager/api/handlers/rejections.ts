@@ -41,9 +41,9 @@ export const STATE_FULL_RETRY_MS = 5000;
 const QUEUE_FULL_RETRY_MS = 1000;
 
 const SIGNAL_REASONS = {
-  noHandler: 'only handlers wait for signals',
+  noHandler: 'the task does not run a handler, and only handlers wait for signals',
   tooLarge: HISTORY_LIMITS,
-  tooMany: `a task keeps at most ${MAX_UNUSED_SIGNALS} unused signals, with ${MAX_UNUSED_SIGNAL_BYTES} bytes together. Send it when the handler has taken some`,
+  tooMany: `a task keeps at most ${MAX_UNUSED_SIGNALS} unused signals, with ${MAX_UNUSED_SIGNAL_BYTES} bytes together. Send the signal again when the handler has received some of the earlier signals`,
   stateFull: 'the state of the cluster is full. Try again when tasks have finished',
 };
 
@@ -59,7 +59,7 @@ const REJECTIONS: {
     code,
     message: isDeleted
       ? `task ${taskId} was just deleted, and its id is remembered for the retry window, or while other tasks need it: use another id, or try again later`
-      : `task ${taskId} exists already with a different specification: submit this one under another id`,
+      : `task ${taskId} exists already with a different specification: submit the new task under another id`,
   }),
   taskFinished: ({ code, taskId, state }, { command }) => ({
     code,
@@ -72,7 +72,7 @@ const REJECTIONS: {
     code,
     message:
       command.type === 'retry'
-        ? `task ${taskId} is still being cancelled: wait for its end, then retry it`
+        ? `task ${taskId} is still being cancelled: wait until the task has stopped, then retry it`
         : `task ${taskId} is ${state}, and only a finished task can be deleted: cancel it first`,
   }),
   taskNotPending: ({ code, taskId, state }) => ({
@@ -97,29 +97,29 @@ const REJECTIONS: {
   }),
   deadlineExceeded: ({ code, taskId, deadline }) => ({
     code,
-    message: `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
+    message: `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit the task with a later deadline`,
   }),
   dependencyNotFound: ({ code, taskId, dependency }) => ({
     code,
-    message: `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit it first, or both in one workflow`,
+    message: `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit the dependency first, or submit both tasks in one workflow`,
   }),
 
   queueFull: ({ code, queue, maxPending }, { command }) => ({
     code,
-    message: `${nameSubject(command)} was rejected: queue ${queue} has reached its maxPending of ${maxPending}. Try again later, or raise it with quorate queues set`,
+    message: `${nameSubject(command)} was rejected: queue ${queue} has reached its maxPending of ${maxPending}. Try again later, or raise maxPending with quorate queues set`,
     retryAfterMs: QUEUE_FULL_RETRY_MS,
   }),
   tooManyQueues: ({ code, queue }, { command }) => ({
     code,
-    message: `${command.type === 'upsertQueue' ? 'the settings' : nameSubject(command)} would create queue ${queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. Use groups for tenants, or quorate queues reset for unused queues`,
+    message: `${command.type === 'upsertQueue' ? 'the settings' : nameSubject(command)} would create queue ${queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. If you have a queue for each tenant, use groups instead. You can also remove the settings of unused queues with quorate queues reset`,
   }),
   tooManyPauses: ({ code }, { command }) => ({
     code,
-    message: `${nameSubject(command)}: too many queues are paused already; pause everything, or resume some`,
+    message: `${nameSubject(command)}: too many queues are paused already; resume some queues, or pause the whole cluster instead`,
   }),
   tooManyGroupLimits: ({ queue }) => ({
     code: 'invalidRequest',
-    message: `groupLimits: queue ${queue} would have more than ${MAX_GROUP_LIMITS} entries. Nothing was changed: remove some with null, or use several queues`,
+    message: `groupLimits: queue ${queue} would have more than ${MAX_GROUP_LIMITS} entries. Nothing was changed: remove some entries by setting them to null, or use several queues`,
   }),
   haltNeedsOrder: ({ queue }) => ({
     code: 'invalidRequest',
@@ -127,13 +127,13 @@ const REJECTIONS: {
   }),
   orderConflict: ({ code, queue, waiting }) => ({
     code,
-    message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks wait for other tasks, and could block their groups for ever. Nothing was changed: wait until they have started, or cancel them`,
+    message: `queue ${queue} cannot become ordered now: ${waiting} of its tasks wait for other tasks, and could block their groups for ever. Nothing was changed: wait until the waiting tasks have started, or cancel them`,
   }),
   stateFull({ code, of, usedBytes, neededBytes, limitBytes, queue }, { command }) {
     if (queue !== undefined)
       return {
         code,
-        message: `${nameSubject(command)} was rejected: queue ${queue} would hold over half of the cluster's state, and the space beyond ${formatMiB(limitBytes)} is kept for other queues. Add workers for it, cancel some of its tasks, or raise the limit: see quorate settings`,
+        message: `${nameSubject(command)} was rejected: queue ${queue} would hold over half of the cluster's state, and the space beyond ${formatMiB(limitBytes)} is kept for other queues. Add workers for this queue, cancel some of its tasks, or raise the limit: see quorate settings`,
         retryAfterMs: STATE_FULL_RETRY_MS,
       };
     const users = {
@@ -142,7 +142,9 @@ const REJECTIONS: {
       payloads: 'the large inputs and other stored data of unfinished tasks',
     }[of];
     const advice =
-      of === 'nodes' ? 'Remove lost nodes' : 'Try again when tasks have finished, cancel some';
+      of === 'nodes'
+        ? 'Remove lost nodes'
+        : 'Try again when tasks have finished, cancel some tasks';
     const flag = of === 'payloads' ? ' --max-payload-storage' : '';
     return {
       code,
@@ -186,7 +188,7 @@ const REJECTIONS: {
   }),
   lastAdmin: ({ code, name }) => ({
     code,
-    message: `${name} is the last admin token that is valid for another day, and without it nobody could create tokens. Create another one first: quorate tokens create NAME --role admin`,
+    message: `${name} is the last admin token that is valid for another day, and without it nobody could create tokens. Create another admin token first: quorate tokens create NAME --role admin`,
   }),
   tokenNameConflict: ({ name }) => ({
     code: 'nameConflict',
@@ -194,14 +196,15 @@ const REJECTIONS: {
   }),
   tooManyTokens: () => ({
     code: 'overloaded',
-    message: 'the cluster has too many tokens: revoke some',
+    message: 'the cluster has too many tokens: revoke the tokens that you no longer need',
   }),
 
   stale: ({ reason }, { command }) =>
     command.type === 'addCa'
       ? {
           code: 'membershipChangeInProgress',
-          message: 'another caller has just rotated the CA: check it, and try again if needed',
+          message:
+            'another caller has just rotated the CA: check the current CA, and try again if you still need a rotation',
         }
       : { code: 'internal', message: `${command.type} came too late (${reason}): try again` },
 };

@@ -8,7 +8,7 @@ import { createAlert } from '../../../model/alert.js';
 export function dateController({ host, time }: ControllerContext): Controller {
   let skewedClocks: readonly SkewedClock[] = [];
   const describe = ({ server, skewMs }: SkewedClock): string =>
-    `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} those of the others: set it (NTP).`;
+    `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} the clocks of the other managers: synchronize it with NTP.`;
   return {
     intervalMs: 1000,
     alerts() {
@@ -17,7 +17,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
         return skewedClocks.map((clock) =>
           createAlert('clockSkewed', host.nameOf(clock.server), describe(clock)),
         );
-      const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: set them (NTP).`;
+      const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: synchronize the clocks with NTP.`;
       return [createAlert('clockSkewed', null, text)];
     },
     *reconcile({ clockSegments }, now) {

@@ -31,7 +31,7 @@ export function diskController(context: ControllerContext): Controller {
             createAlert(
               'snapshotTooLarge',
               name,
-              `Manager ${name} cannot catch up, because its disk has no space for a snapshot: use quorate purge, or a larger disk.`,
+              `Manager ${name} cannot catch up, because its disk has no space for a snapshot: delete finished tasks with quorate purge, or give the manager a larger disk.`,
             ),
           );
         const space = status?.disk ?? null;
@@ -55,7 +55,7 @@ export function diskController(context: ControllerContext): Controller {
           createAlert(
             'disksFull',
             null,
-            `${isAtLeast(context.diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d, or larger disks.`,
+            `${isAtLeast(context.diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d to delete finished tasks, or give the managers larger disks.`,
           ),
         );
       return [];

@@ -64,7 +64,9 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
 function describeLargeQueue(state: ClusterState): string {
   const queue = [...state.queueUsage.taskBytes.keys()].find((name) => isLargeQueue(state, name));
   if (queue === undefined) return '';
-  const rule = mustLeaveSpace(state, queue) ? ', so its submits are rejected from 90% on' : '';
+  const rule = mustLeaveSpace(state, queue)
+    ? ', so new tasks for this queue are rejected once the state is 90% full'
+    : '';
   return ` Queue ${queue} holds over half of the limit${rule}.`;
 }
 
@@ -81,6 +83,6 @@ const warnIfNearlyFull = (
         createAlert(
           code,
           null,
-          `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.${describeCause()}`,
+          `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.${describeCause()}`,
         ),
       ];

@@ -50,12 +50,18 @@ export function findBottleneck(
   if (blockingLimit === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
   if (capacity > limit && nodeSlowed >= pendingReasons.capacity)
-    return { code: 'nodeSlowed', detail: 'a node with room is slowed after failures' };
+    return {
+      code: 'nodeSlowed',
+      detail: 'a node has room, but is slowed because tasks have failed there',
+    };
   if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
   if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
   const limits = formatLimits(perGroup);
   const detail = limits && `limit for each group: ${limits}`;
-  return { code: 'perGroup', detail: detail || 'single groups are postponed, or at their limits' };
+  return {
+    code: 'perGroup',
+    detail: detail || 'some groups are postponed, or have reached their own limits',
+  };
 }
 
 export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['halted']>): string {

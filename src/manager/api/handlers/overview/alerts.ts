@@ -76,21 +76,21 @@ function* computeQuorumAlerts({ replica, config: { name } }: HandlersOptions): I
     yield createAlert(
       'noLeader',
       null,
-      `Manager ${name} knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.`,
+      `Manager ${name} knows no leader. An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot be reached.`,
     );
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     yield createAlert(
       'bootstrapping',
       null,
-      `The cluster is bootstrapping: it accepts no tasks before ${minVoters} managers vote.`,
+      `The cluster is bootstrapping: it will not accept tasks until ${minVoters} managers have joined as voters.`,
     );
   const { repair } = replica;
   if (repair !== null)
     yield createAlert(
       'managerRepairing',
       name,
-      `Manager ${name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${commit} now. ${repair.damage}`,
+      `Manager ${name} does not vote until the others have restored its log up to entry ${repair.until}. So far the log has been restored up to entry ${commit}. ${repair.damage}`,
     );
 }
 
@@ -103,7 +103,7 @@ function computeBackupAlerts({ replica, backups, config: { name } }: HandlersOpt
   if (!backups) return computeFollowerBackupAlerts(replica);
   const { error } = backups.stats;
   if (error === null) return [];
-  const text = `The automatic backup of manager ${name} fails: ${error}. Check the directory of --backup-to. Under systemd, add it to ReadWritePaths.`;
+  const text = `The automatic backup of manager ${name} fails: ${error}. Check that the manager can write to the directory given in --backup-to. Under systemd, add that directory to ReadWritePaths.`;
   return [createAlert('backupFailing', name, text)];
 }
 
@@ -113,8 +113,8 @@ function computeFollowerBackupAlerts({ monitor }: Replica): Alert[] {
   const name = (active ?? monitor.listFlags().find(({ flags }) => flags?.backupEveryMs))?.name;
   if (name === undefined || active?.isFailing === false) return [];
   const text = active
-    ? `The automatic backup of manager ${name} fails. Its log has the reason.`
-    : `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or give the others the flags for backups.`;
+    ? `The automatic backup of manager ${name} fails. Look in the log of that manager for the reason.`
+    : `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or start the other managers with the backup flags too.`;
   return [createAlert('backupFailing', name, text)];
 }
 
@@ -161,7 +161,7 @@ function computeLostNodeAlerts({ nodes }: ClusterState, scope: Scope): Alert[] {
   if (lost.length === 0) return [];
   const more = lost.length > MAX_NAMED_NODES ? ` and ${lost.length - MAX_NAMED_NODES} more` : '';
   const names = `${lost.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
-  const text = `${lost.length === 1 ? 'A node is' : `${lost.length} nodes are`} lost: ${names}. What ran there runs elsewhere.`;
+  const text = `${lost.length === 1 ? 'A node is' : `${lost.length} nodes are`} lost: ${names}. Work from a lost node is moved to other nodes.`;
   return lost.length === 1
     ? [createAlert('nodeLost', names, text, `nodes/${encodeURIComponent(names)}`)]
     : [createAlert('nodeLost', null, text, 'nodes?text=lost')];

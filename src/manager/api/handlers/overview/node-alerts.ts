@@ -17,7 +17,9 @@ export function computeNodeProblemAlerts({ state, leadership }: Replica, scope: 
     const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
     if (first !== undefined) {
       const more =
-        others.length > 0 ? ` The same has happened to ${others.length} more there.` : '';
+        others.length > 0
+          ? ` The files of other deleted volumes (${others.length} more) also remain on that node.`
+          : '';
       const text = `The files of a deleted volume remain in ${first.path} on node ${id} (${first.error}): remove that directory as root.${more}`;
       leftovers.push(createAlert('volumeDataLeft', id, text, about));
     }

@@ -18,7 +18,7 @@ export function getProxySilentMs({ state, leadership }: Replica): number | null 
 export function findProxyProblem(replica: Replica): string | null {
   const silentMs = getProxySilentMs(replica) ?? 0;
   if (silentMs < MAX_PROXY_SILENCE_MS) return null;
-  return `No proxy has fetched the routes for at least ${Math.floor(silentMs / 60_000)} min, so sites will fail once their instances are replaced. Check that Traefik runs, and that its token and CA are still valid: see quorate services logs traefik.proxy.`;
+  return `No proxy has fetched the routes for at least ${Math.floor(silentMs / 60_000)} min, so sites will fail once their instances are replaced. Check that Traefik is running, and that its token and CA are still valid: see quorate services logs traefik.proxy.`;
 }
 
 /** A silent proxy matters only to those who have a service with a route. */

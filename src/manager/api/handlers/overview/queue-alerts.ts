@@ -54,7 +54,7 @@ export function computeQueueAlerts(
   for (const { name, counts } of listed.filter(isFull).slice(0, MAX_NAMED_QUEUES)) {
     const tasks = count(counts.pending, 'pending task', 'pending tasks');
     alerts.push(
-      warn('queueFull', `Queue ${name} is full with ${tasks}, and rejects submits.`, name),
+      warn('queueFull', `Queue ${name} is full with ${tasks}, so new tasks are rejected.`, name),
     );
   }
   for (const { name, halted } of listed)
@@ -62,19 +62,23 @@ export function computeQueueAlerts(
       alerts.push(
         warn(
           'groupHalted',
-          `In queue ${name}, ${formatHalts(halted)}. Retry the task, or resume the queue after it.`,
+          `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`,
           name,
         ),
       );
   const paused = pauses.flatMap(({ queue }) => queue ?? []);
   if (paused.length < pauses.length)
     alerts.unshift(
-      warn('clusterPaused', 'The whole cluster is paused: no task starts before quorate resume.'),
+      warn(
+        'clusterPaused',
+        'The whole cluster is paused: no task will start until you run quorate resume.',
+      ),
     );
   for (const name of paused.slice(0, MAX_NAMED_QUEUES)) {
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
-    const waiting = backlog === 0 ? '' : `, and ${count(backlog, 'task waits', 'tasks wait')}`;
+    const waiting =
+      backlog === 0 ? '' : `, and ${count(backlog, 'task is waiting', 'tasks are waiting')}`;
     alerts.push(warn('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
   const more = paused.length - MAX_NAMED_QUEUES;
@@ -102,7 +106,7 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
 function describeLate(replica: Replica, queue: QueueView): Alert {
   const { name, backlog, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
-  const tasks = count(backlog, 'task waits,', 'tasks wait, the oldest');
+  const tasks = count(backlog, 'task has been waiting', 'tasks are waiting, the oldest');
   return warn(
     'queueLate',
     `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeHeldGroup(replica, queue)}`,

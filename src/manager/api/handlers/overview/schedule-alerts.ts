@@ -26,6 +26,6 @@ export function computeScheduleAlerts({ schedules }: ClusterState, scope: Scope)
 
 function describeRuns({ recentOutcomes: outcomes }: Schedule): string {
   const failed = outcomes.length - 1 - outcomes.findLastIndex((outcome) => outcome !== 'failed');
-  if (failed === 0) return 'its latest due times had no successful run';
+  if (failed === 0) return 'no run succeeded the last few times that it was due';
   return failed === 1 ? 'its last run failed' : `its last ${failed} runs failed`;
 }

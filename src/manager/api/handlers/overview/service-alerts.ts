@@ -35,6 +35,6 @@ function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
     );
   if (state !== 'degraded') return null;
   const isRecovering = counts.desired > 0 && counts.healthy >= counts.desired;
-  const why = isRecovering ? ', but one was restarted just now' : '';
+  const why = isRecovering ? ', but an instance was restarted just now' : '';
   return create('serviceDegraded', `${why}: see quorate services ${id}.`);
 }

@@ -40,6 +40,6 @@ function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
   const zones = [...counts].sort().sort(([, a], [, b]) => b - a);
   const [most, least] = [zones[0], zones.at(-1)];
   if (most === undefined || least === undefined || most[1] - least[1] < 2) return null;
-  const text = `Service ${id} has ${most[1]} instances in ${spreadBy}=${most[0]}, and ${least[1]} in ${spreadBy}=${least[0]}: make sure that there is room, then scale it up and down again.`;
+  const text = `Service ${id} has ${most[1]} instances in ${spreadBy}=${most[0]}, and ${least[1]} in ${spreadBy}=${least[0]}: to spread the instances evenly, make sure that the nodes have room, then scale the service up and down again.`;
   return createAlert('spreadUneven', id, text, `services/${id}`);
 }

@@ -35,7 +35,7 @@ export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): 
     const kind = run.type === 'handler' ? run.name : KINDS[run.type];
     const tasks =
       placeable === 1 ? `Task ${first.id}` : `${placeable.toLocaleString('en')} tasks of ${kind}`;
-    const text = `${tasks} can run on no node. ${explain(state, first).unblock[0] ?? ''}`;
+    const text = `${tasks} cannot run on any node. ${explain(state, first).unblock[0] ?? ''}`;
     return createAlert(
       'taskUnschedulable',
       first.id,
@@ -45,7 +45,7 @@ export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): 
   });
   const more = stuck.length - alerts.length;
   if (more === 0) return alerts;
-  const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} can run on no node.`;
+  const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} cannot run on any node.`;
   const about = 'tasks?state=pending&pendingReason=noSuchNode';
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
 }

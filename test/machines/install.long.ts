@@ -76,7 +76,7 @@ await runInBed(async (bed) => {
     'after the uninstall commands of the guide, the machine can join anew',
     async (t) => {
       await w3.run(`systemctl disable --now quorate-worker
-rm -rf /opt/quorate /etc/quorate /var/lib/quorate /usr/local/bin/quorate /etc/systemd/system/quorate-*`);
+rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc/systemd/system/quorate-*`);
       t.match(await applyCluster(bed), { code: 0, stdout: containing('w3: healthy') });
     },
   );

@@ -253,7 +253,7 @@ export class Liveness {
   /** A text for users while the outage grace period is on, else null. */
   warning(): string | null {
     if (this.#graceStartedAt === null) return null;
-    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.outageGraceMs} ms`;
+    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of a network problem near this manager, so none of these nodes will be declared lost for up to ${this.#options.outageGraceMs} ms`;
   }
 
   #countSilent(cutoff: number): number {

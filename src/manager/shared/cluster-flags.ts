@@ -33,8 +33,9 @@ const CONSEQUENCES: Record<ClusterFlag, string> = {
   taskRetentionMs: LARGEST,
   maxFinishedTasks: LARGEST,
   retryWindowMs: LARGEST,
-  tokens: 'a manager without it asks no caller for a token',
-  backupEveryMs: 'backups depend on which managers run and lead',
+  tokens: 'a manager that runs without this flag accepts requests that have no token',
+  backupEveryMs:
+    'whether backups are made depends on which managers are running and which manager is the leader',
   backupKeep: LARGEST,
 };
 

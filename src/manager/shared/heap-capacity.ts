@@ -18,4 +18,4 @@ export const formatHeapWarning = (
   maxStateBytes: number,
 ): string =>
   `The heap of manager ${name} is too small for --max-state-size ${formatMiB(maxStateBytes)}, so the cluster rejects submits at ${formatMiB(capacityBytes)}. ` +
-  `Start it with NODE_OPTIONS=--max-old-space-size=${Math.ceil((maxStateBytes * HEAP_PER_STATE_BYTE + BASE_BYTES) / MEBI)}, or lower the limit with quorate settings.`;
+  `Start the manager with NODE_OPTIONS=--max-old-space-size=${Math.ceil((maxStateBytes * HEAP_PER_STATE_BYTE + BASE_BYTES) / MEBI)}, or lower the limit with quorate settings.`;

@@ -92,7 +92,7 @@ export function QueueTable({
         <small>
           Wait shows how long the oldest due task has been waiting, or the average wait if there is
           no backlog. The failure rate counts only tasks that have failed for good.
-          {recent !== undefined && ` Means and rates cover ${formatWindow(recent)}.`}
+          {recent !== undefined && ` Averages and rates cover ${formatWindow(recent)}.`}
         </small>
       </p>
       {edited !== null && (

@@ -59,7 +59,8 @@ export function Notices({ node }: { readonly node: NodeView }) {
       {state === 'draining' && <Draining node={node} />}
       {stuckTasks > 0 && (
         <Notice level="warn" title={`${pluralize(stuckTasks, 'task is', 'tasks are')} stuck.`}>
-          The code does not stop when it is asked to. Restart the worker, or cancel with force.
+          The code of a stuck task keeps running after it was asked to stop. Restart the worker, or
+          cancel the task by force.
         </Notice>
       )}
       {busyMs !== null && busyMs > 0 && (

@@ -51,14 +51,18 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   // A diverged manager holds a wrong state, and one without a leader an old one, which would win a
   // query's `max` over the current figures of the others. Zero would be wrong there too.
   const lacksState = (): boolean => replica.verifier.divergence !== null || replica.leaderId === 0;
-  gauge('tasks', 'Jobs by state; finished ones as long as they are kept', ['state'], () =>
-    lacksState()
-      ? []
-      : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
+  gauge(
+    'tasks',
+    'Jobs by state; finished tasks count for as long as they are kept',
+    ['state'],
+    () =>
+      lacksState()
+        ? []
+        : toSamples('state', replica.state.counts as unknown as { [state: string]: number }),
   );
   gauge(
     'tasks_longest_wait_seconds',
-    'The longest time that a task which could run has waited',
+    'The longest wait among the tasks that are ready to run',
     () => {
       if (lacksState()) return [];
       const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
@@ -80,17 +84,17 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
       return toSamples('state', counts);
     },
   );
-  gauge('tasks_stuck', 'Tasks whose code runs beyond its stop timeout', () =>
+  gauge('tasks_stuck', 'Tasks whose code is still running after their stop timeout', () =>
     lacksState() ? [] : findStuckTasks(replica.state).length,
   );
   gauge(
     'nodes_slowed',
-    'Nodes that start some work only at intervals, because it fails there',
+    'Nodes that start certain tasks only at intervals, because those tasks keep failing there',
     () => (lacksState() ? [] : findSlowedNodes(replica.state).length),
   );
   gauge(
     'node_degraded',
-    '1 for each node that fails what other nodes complete; at most 100 nodes',
+    '1 for each node on which tasks fail that succeed on other nodes; at most 100 nodes',
     ['node'],
     () =>
       toSamples(
@@ -104,7 +108,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'node_failing',
-    '1 for each node that is not degraded, but from which tasks keep their last attempts; at most 100 nodes',
+    '1 for each node that is not degraded, but that tasks avoid for their last attempts; at most 100 nodes',
     ['node'],
     () => {
       const nodes = lacksState() ? [] : [...findFailingNodes(replica.state).keys()];
@@ -113,7 +117,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'nodes_connected',
-    'Nodes whose workers get their assignments from this manager; 0 unless it leads',
+    'Nodes whose workers get their assignments from this manager; 0 unless this manager is the leader',
     () => replica.stats.watches,
   );
   gauge(
@@ -155,18 +159,18 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'state_verified_timestamp_seconds',
-    "When other managers last confirmed this one's digest; 0 if none has since it started",
+    "When other managers last confirmed this manager's digest; 0 if none has since it started",
     () => verifier.confirmedAt / 1000,
   );
   gauge(
     'state_digest_duration_seconds',
-    'How long the last digest of the state took, with its pauses',
+    'How long it took to compute the last digest of the state, including pauses',
     () => verifier.durationMs / 1000,
   );
 
   gauge(
     'work_delay_seconds',
-    'How long the oldest unhandled call has waited: of workers, submits, or other requests',
+    'How long the oldest unhandled call has waited, by class: calls from workers, submits, or other requests',
     ['class'],
     () => WORK_CLASSES.map((name): Sample => [{ class: name }, replica.work.delayMs(name) / 1000]),
   );
@@ -181,7 +185,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
       }),
   );
 
-  gauge('raft_is_leader', '1 while this manager leads', () => (replica.isLeader ? 1 : 0));
+  gauge('raft_is_leader', '1 while this manager is the leader', () => (replica.isLeader ? 1 : 0));
   gauge('raft_has_leader', '1 while this manager knows a leader', () =>
     replica.leaderId === 0 ? 0 : 1,
   );
@@ -219,7 +223,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   counter(
     'raft_campaigns_total',
-    'Times this manager began to campaign, by how it lost its leader; retries do not count',
+    'Times this manager started an election, by the reason why it lost its leader; retries do not count',
     ['reason'],
     () => toSamples('reason', replica.leaderChanges.campaigns),
   );
@@ -229,7 +233,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     ['reason'],
     () => toSamples('reason', replica.leaderChanges.electionsWon),
   );
-  counter('raft_step_downs_total', 'Times this manager ceased to lead', ['reason'], () =>
+  counter('raft_step_downs_total', 'Times this manager stopped being the leader', ['reason'], () =>
     toSamples('reason', replica.leaderChanges.stepDowns),
   );
   counter(
@@ -249,18 +253,22 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
 
   counter(
     'proposals_total',
-    'Calls that proposed something',
+    'Calls that proposed commands for the log',
     () => replica.stats.proposals.proposals,
   );
   counter(
     'commands_proposed_total',
-    'Commands proposed here',
+    'Commands that this manager has proposed for the log',
     () => replica.stats.proposals.commands,
   );
-  counter('commands_applied_total', 'Commands applied here', () => replica.stats.commandsApplied);
+  counter(
+    'commands_applied_total',
+    'Commands that this manager has applied to its state',
+    () => replica.stats.commandsApplied,
+  );
   counter(
     'entries_applied_total',
-    'Log entries with commands applied here',
+    'Log entries with commands that this manager has applied',
     () => replica.stats.entriesApplied,
   );
   counter(
@@ -286,7 +294,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   counter('reads_total', 'Linearizable reads served', () => replica.stats.readsServed);
   counter(
     'read_rounds_total',
-    'Rounds of heartbeats that served them',
+    'Rounds of heartbeats that were used to serve linearizable reads',
     () => replica.stats.readRounds,
   );
 
@@ -294,7 +302,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   const leaderCounts = replica.role.counts;
   counter(
     'tasks_finished_total',
-    'Tasks that finished while this manager led, by outcome and handler',
+    'Tasks that finished while this manager was the leader, by outcome and handler',
     ['handler', 'outcome'],
     () => {
       leaderCounts.ends.declare(listHandlers(replica.state));
@@ -307,7 +315,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   register(leaderCounts.runSeconds);
   counter(
     'workflows_finished_total',
-    'Workflows and arrays that finished while this manager led',
+    'Workflows and arrays that finished while this manager was the leader',
     ['outcome'],
     () => toSamples('outcome', leaderCounts.workflows),
   );
@@ -321,13 +329,13 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   counter(
     'preemptions_total',
-    `Jobs that were preempted while this manager led, by the queue of the task or service that needed their room; queues beyond ${MAX_NAMED_PREEMPTORS} are counted as (others)`,
+    `Jobs that were preempted while this manager was the leader, by the queue of the task or service that needed their room; queues beyond ${MAX_NAMED_PREEMPTORS} are counted as (others)`,
     ['for_queue'],
     () => toSamples('for_queue', Object.fromEntries(leaderCounts.preemptions)),
   );
   counter(
     'schedule_runs_skipped_total',
-    'Due times of schedules that got no task while this manager led',
+    'Scheduled runs for which no task was submitted while this manager was the leader',
     ['reason'],
     () => toSamples('reason', leaderCounts.skippedRuns),
   );
@@ -352,7 +360,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'raft_lag_seconds',
-    'How old the newest log entry is that each other manager has; on the leader only',
+    'For each other manager, the age of the newest log entry that it has; on the leader only',
     ['manager'],
     () =>
       [...replica.membership.lag.read(clock.nowMs())].map(
@@ -365,7 +373,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
 
   counter(
     'backups_total',
-    'Backups that this manager made by itself, while it led',
+    'Automatic backups that this manager made while it was the leader',
     ['outcome'],
     () =>
       toSamples('outcome', {
@@ -375,12 +383,12 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
   gauge(
     'backup_interval_seconds',
-    'The configured interval between backups, of this manager or else of another; 0 if there is none',
+    'The interval between backups that is configured on this manager, or else on another manager; 0 if no interval is set',
     () => (backups?.everyMs ?? getLargest(replica.monitor.listFlags(), 'backupEveryMs')) / 1000,
   );
   gauge(
     'backup_last_success_timestamp_seconds',
-    'When the newest backup was made, as of when this manager last led; 0 if there was none',
+    'When the newest backup was made, as far as this manager knew when it was last the leader; 0 if there was no backup',
     () => (backups?.stats.newestAt ?? 0) / 1000,
   );
 
@@ -393,12 +401,12 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   counter('storage_entries_total', 'Log entries written', () => replica.stats.storage.entries);
   gauge(
     'storage_free_bytes',
-    'Free space where the data directory is',
+    'Free space on the file system of the data directory',
     () => disk.space?.freeBytes ?? [],
   );
   gauge(
     'storage_size_bytes',
-    'All space where the data directory is',
+    'The total size of the file system of the data directory',
     () => disk.space?.sizeBytes ?? [],
   );
   gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>

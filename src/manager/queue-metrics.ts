@@ -46,7 +46,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     });
   gauge(
     'queue_tasks',
-    'Tasks by queue and state; finished ones as long as they are kept; on the leader only',
+    'Tasks by queue and state; finished tasks count for as long as they are kept; on the leader only',
     ['queue', 'state'],
     sumBy('state', 'counts'),
   );
@@ -70,7 +70,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
   );
   counter(
     'queue_attempts_total',
-    `Attempts that ended while this manager led, with the failed tries and successful retries of steps; postponed ones do not count, and queues beyond ${MAX_QUEUE_LABELS} are counted as (others)`,
+    `Attempts that ended while this manager was the leader, with the failed tries and successful retries of steps; postponed ones do not count, and queues beyond ${MAX_QUEUE_LABELS} are counted as (others)`,
     ['queue', 'outcome'],
     () => {
       const { attempts } = replica.role.counts;
@@ -107,7 +107,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
   );
   gauge(
     'queue_oldest_due_age_seconds',
-    'The longest wait of a due task, by queue; on the leader only',
+    'How long the oldest due task of each queue has been waiting; on the leader only',
     ['queue'],
     () =>
       read().map(

@@ -22,6 +22,6 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram)
 export const createWriteHistogram = (): Histogram =>
   new Histogram(
     'storage_write_duration_seconds',
-    'Synced writes to the data directory',
+    'How long synced writes to the data directory took',
     [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10],
   );

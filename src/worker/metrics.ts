@@ -110,8 +110,8 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
     session.isRegistered ? 1 : 0,
   );
-  gauge('worker_slots', 'Tasks that this worker offers to run at once', getSlots);
-  gauge('worker_running', 'Attempts that run here', () => attempts.size);
+  gauge('worker_slots', 'How many tasks this worker can run at once', getSlots);
+  gauge('worker_running', 'Attempts that are running on this worker', () => attempts.size);
   counter(
     'worker_attempts_total',
     'Attempts of jobs that finished here, by outcome and handler',
@@ -137,7 +137,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
   );
   counter(
     'worker_registrations_total',
-    'Times this worker registered, which it does anew with each leader',
+    'Times this worker registered. A worker registers again with each new leader',
     () => session.stats.registrations,
   );
   counter(

@@ -20,15 +20,18 @@ type Flags = manager.Flags & Omit<worker.Flags, 'managers'>;
 
 /** The flags that mean something else here than for a manager or worker. */
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
-  '--data-dir': 'the directory for all its data. An empty one becomes a new cluster',
+  '--data-dir':
+    "the directory for all of the agent's data. With an empty directory, the agent creates a new cluster",
   '--initial-cluster':
-    'all agents of the cluster, including this one. They use TLS, and an empty directory joins the others',
-  '--token-file': 'the file with the admin token with which an empty directory joins',
-  '--label': 'a label of its manager and its node, such as zone=a; may be repeated',
+    'all agents of the cluster, including this agent. The agents use TLS, and an agent with an empty data directory joins the others',
+  '--token-file':
+    'the file with the admin token that the agent uses to join the cluster if its data directory is empty',
+  '--label':
+    'a label for both the manager and the node of this agent, such as zone=a; may be repeated',
   '--tokens': 'callers of the API need a token, even with --insecure',
-  '--node': 'the node it serves (default: its name)',
+  '--node': "the id of the agent's node (default: the agent's name)",
   '--allow':
-    'what tasks may run beside handlers: exec (programs of this machine), container, or handlers for nothing else. May be repeated (default: all, but only handlers with --insecure)',
+    'what tasks may run in addition to handlers: exec (programs on this machine) or container. Use handlers to allow nothing else. May be repeated (default: everything, or only handlers with --insecure)',
 };
 
 export function command(): Command {

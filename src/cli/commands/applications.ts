@@ -18,7 +18,7 @@ export const command = (): Command =>
     'applications',
     'To create an application, run quorate apply on a file that has a name.',
   )
-    .argument('[name]', 'show what this one owns')
+    .argument('[name]', 'show what this application owns')
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async ({ applications }) => {
         if (name === undefined)

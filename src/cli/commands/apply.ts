@@ -29,15 +29,24 @@ export const command = (): Command =>
       'apply',
       'The command then follows the rollouts. A file with a name is an application, which owns its services, volumes and schedules.',
     )
-      .argument('[file]', 'YAML or JSON; - for stdin')
-      .option('--dry-run', 'only show the difference; fail if a service would not fit')
+      .argument('[file]', 'the file to apply, in YAML or JSON; use - to read stdin')
+      .option(
+        '--dry-run',
+        'only show what would change, and fail if a service would not fit on the nodes',
+      )
       .option(
         '--prune',
-        'remove the services and schedules that have left the file, never a volume',
+        'remove the services and schedules that are no longer in the file. Volumes are never removed',
       )
-      .option('--adopt', 'take over what has these names and belongs to no application')
-      .option('--no-adopt', 'leave that alone, and create new ones beside it')
-      .option('--replace', 'change a service with a volume that another file has applied')
+      .option(
+        '--adopt',
+        'take over existing things that have the same names as in the file and belong to no application',
+      )
+      .option('--no-adopt', 'leave such existing things alone, and create new ones beside them')
+      .option(
+        '--replace',
+        'allow changing a service that has a volume, even if the service was applied from another file',
+      )
       .option('--schema', 'print the JSON Schema of the file, for editors'),
   ).action(async (path: string | undefined, flags: Flags) => {
     if (flags.schema === true) {

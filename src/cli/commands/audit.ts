@@ -24,10 +24,10 @@ export const command = (): Command =>
     'audit',
     'The newest action comes first. Without a filter, the list has everything that users did, except for submitting tasks.',
   )
-    .option('--since <duration>', 'only the last hours or days: 2h, 7d')
+    .option('--since <duration>', 'only changes within this time before now, such as 2h or 7d')
     .option(
       '--actor <name>',
-      'only changes by this caller: the name of a token, "worker NODE", anybody, or - for the managers themselves',
+      'only changes by this caller: the name of a token, "worker NODE", anybody, or - for changes that the managers made themselves',
     )
     .option('--task <id>', 'only changes of this task')
     .option('--node <id>', 'only changes of this node and its tasks')
@@ -35,7 +35,7 @@ export const command = (): Command =>
       '--action <action>',
       'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...',
     )
-    .option('--all', 'all changes, also those by workers and managers')
+    .option('--all', 'show all changes, including those made by workers and managers')
     .option('--limit <n>', 'the maximum number of lines; 0 for all', '50')
     .action(async (flags: Flags) => {
       const max = parseLimit(flags.limit);

@@ -33,9 +33,15 @@ interface Flags extends ClusterFlags {
 
 export const command = (): Command =>
   createClusterCommand('backup', 'The cluster keeps working while the backup is written.')
-    .argument('<file>', 'the file; it appears under this name when it is complete')
+    .argument(
+      '<file>',
+      'the file to write. The backup appears under this name only when it is complete',
+    )
     .option('--force', 'overwrite an existing file')
-    .option('--data-dir <directory>', 'read the data directory of a stopped manager instead')
+    .option(
+      '--data-dir <directory>',
+      'make the backup from the data directory of a stopped manager, instead of from the running cluster',
+    )
     .action(async (file: string, flags: Flags) => {
       if (flags.force !== true && existsSync(file))
         throw new UsageError(
@@ -70,10 +76,12 @@ const inspect = (): Command =>
 const newKey = (): Command =>
   createClusterCommand(
     'key',
-    'Create a new recovery key. It opens later backups. Earlier ones still need the earlier key.',
+    'Create a new recovery key. The new key opens the backups that are made from now on. Earlier backups still need the earlier key.',
   )
     .addOption(
-      recoveryKeyOption('write it into this file, which only you can read, instead of printing it'),
+      recoveryKeyOption(
+        'write the key into this file, which only you can read, instead of printing it',
+      ),
     )
     .action(async (flags: ClusterFlags & { readonly recoveryKeyFile?: string }) => {
       const { recoveryKeyFile } = flags;

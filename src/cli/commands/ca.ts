@@ -23,15 +23,15 @@ export function command(): Command {
   ca.addCommand(
     createClusterCommand(
       'rotate',
-      'Create a new CA, which signs from now on. Certificates of the earlier ones stay valid.',
+      'Create a new CA, which will sign all certificates from now on. Certificates that earlier CAs signed stay valid.',
     ).action((flags: ClusterFlags) => show(flags, (client) => client.ca.rotate())),
   );
   ca.addCommand(
     createClusterCommand(
       'prune',
-      'Remove all CAs but the newest. Tokens that name an older one cannot be used for a first contact any more.',
+      'Remove all CAs except the newest. A token that names an older CA can then no longer be used for a first connection to the cluster.',
     )
-      .option('--force', 'also if that locks out managers, workers or tokens')
+      .option('--force', 'remove the CAs even if that locks out managers, workers or tokens')
       .action((flags: ClusterFlags & { readonly force?: boolean }) =>
         show(flags, async (client) => {
           assertNoLockout(resolveTarget(flags).credentials, (await client.ca.get()).certificates);

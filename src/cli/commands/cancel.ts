@@ -26,5 +26,5 @@ export const command = (): Command =>
     .option('--reason <text>', 'the reason, which is stored with the task')
     .option(
       '--force',
-      'release its slots, key and limits at once, even if its code still runs; an exclusive task waits out its lease. A handler undoes nothing. Of a workflow, cancel the cleanup tasks too',
+      "release the task's slots, unique key and limits at once, even if its code is still running. An exclusive task still waits until its lease ends. A handler will not undo its work. For a workflow, the cleanup tasks are cancelled too",
     );

@@ -38,13 +38,16 @@ export const command = (): Command =>
     .addCommand(
       new Command('check')
         .description(
-          'Print the settings that a manager, worker or agent would use, and where each value comes from. Starts nothing.',
+          'Print the settings that a manager, worker or agent would use, and where each value comes from. The command does not start anything.',
         )
-        .argument('[file]', 'the file (default: the one that the process would read)')
+        .argument(
+          '[file]',
+          'the configuration file to check (default: the file that the process would read)',
+        )
         .addOption(
           new Option(
             '--for <process>',
-            'the process that the configuration is for (default: the one that knows all settings in the file)',
+            'the process that the configuration is for (default: the kind of process that accepts all settings in the file)',
           ).choices(KINDS),
         )
         .addOption(jsonOption())

@@ -23,7 +23,7 @@ export const command = (): Command =>
     'dashboard',
     'The dashboard uses the token of your login. The command runs until you press Ctrl-C.',
   )
-    .option('--port <n>', 'the port on 127.0.0.1; 0 for a free one', '0')
+    .option('--port <n>', 'the port to listen on at 127.0.0.1; use 0 to pick a free port', '0')
     .option('--no-open', 'only print the address')
     .action(async (flags: Flags) => {
       const stopped = untilStopped(false);

@@ -82,16 +82,16 @@ export const command = (): Command =>
     .option('--workers <n>', 'how many workers', '2')
     .option(
       '--data-dir <directory>',
-      'keep the data in this directory, and continue with it next time (default: a temporary directory, removed at the end)',
+      'keep the data in this directory, so that the next start continues with the same cluster (default: a temporary directory, removed at the end)',
     )
     .option(
       '--port <n>',
-      'the API port of manager 1; the others follow. Used ports are skipped',
+      'the API port of the first manager. The other managers get the following ports, and ports that are in use are skipped',
       '7101',
     )
     .option(
       '--handlers <file>',
-      'the module or Python file with the handlers of the workers',
+      'the module or Python file with the handlers that the workers will run',
       join(packageRoot(), 'dist/src/cli/lib/sample-handlers.js'),
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')

@@ -26,9 +26,12 @@ export const command = (): Command =>
     'events',
     'By default you see the events of the last few minutes. With -f, new events are printed as they happen.',
   )
-    .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
+    .option('-f, --follow', 'keep printing new events until Ctrl-C, even across a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
-    .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
+    .option(
+      '--after <cursor>',
+      'begin after the event that has this cursor. Use --json to see the cursors',
+    )
     .option(
       '--type <types>',
       'only events of these types, separated by commas: task, node, task.succeeded, node.lost, ...',
@@ -36,7 +39,7 @@ export const command = (): Command =>
     .option('--task <id>', 'only events of this task')
     .option('--node <id>', 'only events of this node and its tasks')
     .option('--handler <name>', 'only tasks of this handler')
-    .option('--queue <name>', 'only this queue, with its tasks and schedules')
+    .option('--queue <name>', 'only events of this queue, and of its tasks and schedules')
     .action(async (flags: Flags) => {
       const follow = flags.follow === true;
       const since = flags.since ?? (follow || flags.after !== undefined ? undefined : SINCE);

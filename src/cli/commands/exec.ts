@@ -18,12 +18,18 @@ const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 export const createExecCommand = (): Command =>
   createClusterCommand(
     'exec',
-    'Run a command in an instance, with this stdin, and exit with its code. Its worker needs --allow-service-exec.',
+    "Run a command in an instance of a service, pass stdin to it, and exit with its exit code. The instance's worker must run with --allow-service-exec.",
   )
     .argument('<name>', 'the service')
     .argument('<command...>', 'the program and its arguments, after --')
-    .option('--instance <id>', 'default: the newest healthy one')
-    .option('-T, --no-tty', 'give a container no terminal, even if stdin and stdout are one')
+    .option(
+      '--instance <id>',
+      'the instance to run the command in (default: the newest healthy instance)',
+    )
+    .option(
+      '-T, --no-tty',
+      'do not give the command in a container a terminal, even if stdin and stdout are a terminal',
+    )
     .action((id: string, command: string[], flags: Flags) =>
       withClient(flags, async (client) => {
         process.exitCode = await exec(

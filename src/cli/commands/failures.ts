@@ -41,13 +41,16 @@ export const command = (): Command =>
     .option('--queue <name>', 'only tasks of this queue')
     .option('--node <id>', 'only tasks whose last attempt was on this node')
     .option('--handler <name>', 'only tasks of this handler')
-    .option('--since <time>', 'only tasks that failed since then: 2h, or 2026-12-24T18:00:00Z')
-    .option('--until <time>', 'the same, until then')
+    .option(
+      '--since <time>',
+      'only tasks that failed since this time, such as 2h (ago) or 2026-12-24T18:00:00Z',
+    )
+    .option('--until <time>', 'like --since, but only tasks before this time')
     .option('--limit <n>', 'the maximum number of groups; 0 for all', '50')
-    .option('--scan <n>', 'stop after about this many failed tasks; 0 for all', '20000')
+    .option('--scan <n>', 'stop searching after about this many failed tasks; 0 for all', '20000')
     .option(
       '--retry',
-      'run the matching tasks of the group again, and those that ended because of them',
+      'retry the matching tasks of the group, and also the tasks that ended because those failed',
     )
     .option('--dry-run', 'with --retry: only list the tasks')
     .addHelpText(

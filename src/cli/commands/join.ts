@@ -23,11 +23,11 @@ export const command = (): Command =>
     .description(
       'The data directory must be empty. When the manager starts, it will join the cluster at ADDRESS.',
     )
-    .argument('<address>', 'the API of any of its managers, such as 10.0.0.1:7101')
+    .argument('<address>', 'the API address of any manager of the cluster, such as 10.0.0.1:7101')
     .requiredOption('--data-dir <directory>', 'the data directory of the new manager')
     .option(
       '--rejoin',
-      'for the directory of a manager that was removed, or whose data is damaged: move its data aside, and join as a new server',
+      'use the directory of a manager that was removed, or whose data is damaged. The old data is moved aside, and the manager joins as a new server',
     )
     .addOption(tokenFileOption())
     .addOption(jsonOption())

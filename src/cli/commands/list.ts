@@ -24,10 +24,10 @@ export const command = (): Command =>
   )
     .argument('[id]', 'show this task with all details')
     .addOption(
-      new Option('--order <order>', 'the order within unfinished and finished tasks').choices([
-        'newest',
-        'oldest',
-      ]),
+      new Option(
+        '--order <order>',
+        'how to sort the unfinished tasks, and separately the finished tasks',
+      ).choices(['newest', 'oldest']),
     )
     .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
     .action(async (taskId: string | undefined, flags: Flags) => {

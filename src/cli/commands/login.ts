@@ -29,13 +29,13 @@ export const command = (): Command =>
     )
     .argument(
       '[addresses]',
-      "one or more of its managers, separated by commas, such as 10.0.0.1:7101; or the path of an agent's data directory",
+      "the addresses of one or more managers of the cluster, separated by commas, such as 10.0.0.1:7101; or the path of an agent's data directory",
     )
     .addOption(tokenFileOption())
     .addOption(systemCaOption())
     .option(
       '--context <name>',
-      'your name for the cluster (default: the address); without an address: switch to this cluster',
+      'the name under which to store the cluster (default: the address). Without an address, switch to the stored cluster that has this name',
     )
     .addOption(requestTimeoutOption())
     .addOption(jsonOption())

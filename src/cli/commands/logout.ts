@@ -5,5 +5,5 @@ import { removeContext } from './login.js';
 export const command = (): Command =>
   new Command('logout')
     .description('The token is deleted from this computer, but it is not revoked.')
-    .argument('<context>', 'its name, as quorate login lists it')
+    .argument('<context>', 'the name of the stored login, as listed by quorate login')
     .action((name: string) => removeContext(readContexts(), name));

@@ -24,7 +24,7 @@ export type TimeOptions = Pick<LogOptions, 'since' | 'timestamps'>;
 
 export const addTimeOptions = (command: Command): Command =>
   command
-    .option('-t, --timestamps', 'print before each line when it arrived, in UTC')
+    .option('-t, --timestamps', 'begin each line with the time at which it arrived, in UTC')
     .option(
       '--since <time>',
       'only the lines from this time on: 10m (ago), 14:05 (local time), or 2026-03-01T14:05:00Z',
@@ -55,7 +55,10 @@ export const command = (): Command =>
       'follow the output until the task is finished; Ctrl-C does not stop the task',
     )
     .option('-n, --tail <lines>', 'begin this many lines before the current end')
-    .option('--all', 'begin with the first attempt, not with the latest one; --since does that too')
+    .option(
+      '--all',
+      'begin with the first attempt instead of the latest attempt. --since also does this',
+    )
     .addHelpText(
       'after',
       '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',

@@ -21,27 +21,33 @@ const STOP_MS = 15_000;
 /** Flags for limits and times that rarely need to change. */
 const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, string> = {
   tickMs: 'the length of a Raft tick',
-  electionTicks: 'ticks without a leader before an election',
-  heartbeatTicks: "ticks between a leader's heartbeats",
-  workerHeartbeatMs: 'workers report at least this often',
-  leaseMs: 'a node is lost after being silent for this long',
-  writeTimeoutMs: 'a write waits this long for its commit',
-  flushIntervalMs: 'the longest delay before the state is written',
-  upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
-  verifyIntervalMs: 'how often the managers compare their state; 0 for only on quorate verify',
+  electionTicks: 'how many ticks a manager waits without a leader before it starts an election',
+  heartbeatTicks: "how many ticks pass between the leader's heartbeats",
+  workerHeartbeatMs: 'the longest time between two reports of a worker',
+  leaseMs: 'how long a node may be silent before it counts as lost',
+  writeTimeoutMs: 'how long a write waits to be committed',
+  flushIntervalMs: 'the longest delay before changes of the state are written to disk',
+  upgradeAfterMs:
+    'how long you can still go back to the previous release after the last manager was upgraded',
+  verifyIntervalMs:
+    'how often the managers compare their state; with 0, they only do so when you run quorate verify',
   maxTaskBytes: 'the maximum size of one task as JSON',
   maxBodyBytes: 'the maximum size of one request',
-  maxPendingCommands: 'writes waiting for their commit, before 429',
-  maxPendingBytes: 'bytes waiting for their commit, before 429',
-  maxConnections: 'connections to the API',
-  maxWorkers: 'workers connected',
-  maxFinishedTasks: 'finished tasks that are kept',
+  maxPendingCommands:
+    'how many writes may wait to be committed before further writes get HTTP status 429',
+  maxPendingBytes:
+    'how many bytes may wait to be committed before further writes get HTTP status 429',
+  maxConnections: 'the maximum number of connections to the API',
+  maxWorkers: 'the maximum number of connected workers',
+  maxFinishedTasks: 'the maximum number of finished tasks to keep',
   maxReserveBytes:
-    'the largest reserve file (it grows with the data, from 32 MiB to 1 % of the disk), which is freed when the disk is full; 0 for none',
+    'the maximum size of the reserve file, whose space is freed when the disk is full. The file grows with the data, from 32 MiB to 1 % of the disk; 0 for no reserve file',
   taskRetentionMs: 'how long finished tasks are kept, unless their queue has a retention',
-  retryWindowMs: 'the minimum retention, and for how long clients may repeat a submit',
+  retryWindowMs:
+    'how long clients may repeat a submit. Finished tasks are kept for at least this long',
   lostNodeRetentionMs: 'how long lost nodes are listed',
-  logRetentionBytes: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
+  logRetentionBytes:
+    'how much of the Raft log is kept so that slow followers can catch up, at most 2 % of the disk',
 };
 
 export function command(): Command {
@@ -57,24 +63,27 @@ export function createCommand(): Command {
     .description(
       'A manager stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over the leadership and stops.',
     )
-    .option('--name <name>', 'its name in the cluster (default: the name of this machine)')
-    .option('--data-dir <directory>', 'the directory for its log and state')
+    .option(
+      '--name <name>',
+      'the name of this manager in the cluster (default: the name of this machine)',
+    )
+    .option('--data-dir <directory>', "the directory for the manager's Raft log and state")
     .option(
       '--initial-cluster <name=host:port>',
-      'the managers that bootstrap a cluster together, each with its name and API address, including this one. Use the same list on all of them. With TLS and --advertise, a manager that is not listed joins through them',
+      'the names and API addresses of the managers that create a cluster together, including this manager. Use the same list on all of them. With TLS and --advertise, a manager that is not in the list joins through the listed managers',
       collect,
     )
     .option(
       '--listen <host:port>',
-      'the address of the API (default: the one in --initial-cluster for this manager, else 127.0.0.1:7101)',
+      "the address on which to serve the API (default: this manager's address in --initial-cluster, or else 127.0.0.1:7101)",
     )
     .option(
       '--listen-peer <host:port>',
-      "the address for the other managers (default: the API's host, its port + 100)",
+      "the address on which to listen for the other managers (default: the API's host, with the API's port + 100)",
     )
     .option(
       '--listen-proxy <host:port>',
-      'also serve the API here in plain HTTP, for a proxy that ends TLS; every call needs a token',
+      'also serve the API at this address in plain HTTP, for a proxy that terminates TLS. Every call needs a token',
     )
     .option(
       '--advertise <host:port>',
@@ -87,37 +96,37 @@ export function createCommand(): Command {
     .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
     .option(
       '--replace-after <duration>',
-      'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 1m)',
+      'how long a manager must have been silent before a new manager with the same name and an empty disk replaces it (default: 1m)',
     )
     .option(
       '--event-retention <age,size>',
-      'how much of the event log (quorate audit, quorate events) it keeps (default: 7d,1GiB)',
+      'how much of the event log to keep for quorate audit and quorate events (default: 7d,1GiB)',
     )
-    .option('--insecure', 'listen beyond loopback without TLS and tokens')
+    .option('--insecure', 'allow listening on addresses other than loopback without TLS and tokens')
     .addOption(tokenFileOption())
     .option(
       '--tls',
-      'mutual TLS between managers and https for the API, also on loopback. On other addresses this is the default',
+      'use mutual TLS between managers and https for the API, even on loopback. On other addresses this is the default',
     )
     .option('--tls-cert <file>', 'your own certificate for the API, as PEM with its chain')
-    .option('--tls-key <file>', 'its key')
+    .option('--tls-key <file>', 'the private key for --tls-cert')
     .option(
       '--allow-host <name>',
-      'another host name of the API, for example of a proxy; may be repeated',
+      'an additional host name under which the API is reached, such as the name of a proxy; may be repeated',
       collect,
     )
     .option(
       '--backup-every <duration>',
-      'the leader makes a backup this often; set it on all managers',
+      'how often the leader makes an automatic backup. Set this on all managers',
     )
     .option(
       '--backup-to <directory>',
-      'the directory for these backups, which the managers may share',
+      'the directory for automatic backups. The managers may share one directory',
     )
-    .option('--backup-keep <n>', 'how many of these backups to keep (default: 24)')
+    .option('--backup-keep <n>', 'how many automatic backups to keep (default: 24)')
     .option(
       '--disable-controller <name>',
-      'as the leader, do not run this controller, while you remove what makes it fail; may be repeated',
+      'do not run this controller while this manager is the leader. Use this while you remove whatever makes the controller fail; may be repeated',
       collect,
     )
     .option('--tokens', 'callers of the API need a token: see quorate tokens');

@@ -59,7 +59,7 @@ export function command(): Command {
   managers.addCommand(
     change(
       'promote',
-      'Make a learner a follower, which votes, as soon as it has caught up.',
+      'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
       (client, name) => client.managers.promote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>
@@ -74,7 +74,7 @@ export function command(): Command {
   managers.addCommand(
     change(
       'demote',
-      'Make a manager a learner: it still gets all entries, but does not vote.',
+      'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
       (client, name) => client.managers.demote(name),
       async (client, name) => {
         await until(client, ({ managers: all }) =>
@@ -132,7 +132,10 @@ async function until(client: Client, done: (response: ManagersResponse) => boole
 
 /** Only prints commands, because a new manager joins by itself when it starts. */
 const add = (): Command =>
-  createClusterCommand('add', 'Print the commands that add a new manager. Run them on its machine.')
+  createClusterCommand(
+    'add',
+    'Print the commands that add a new manager. Run those commands on the machine of the new manager.',
+  )
     .argument('<name>', 'the name of the new manager')
     .action(async (provided: string, flags: ClusterFlags) => {
       const name = parseId(provided, 'manager');
@@ -162,7 +165,7 @@ const add = (): Command =>
 const address = (): Command =>
   createClusterCommand(
     'address',
-    'Change the address at which the others reach a manager. Not needed if the manager restarts with a new address: it reports that itself.',
+    'Change the address at which the other managers reach a manager. You do not need this if the manager restarts with a new address, because it then reports the address itself.',
   )
     .argument('<name>', 'the manager')
     .argument('<api>', 'HOST:PORT of its API')
@@ -181,7 +184,7 @@ const address = (): Command =>
 const okToStop = (): Command =>
   createClusterCommand(
     'ok-to-stop',
-    'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. Use it during a rolling restart.',
+    'Check whether the cluster will keep working if this manager stops now. The command exits with 0 if it will, and otherwise with 1. Use it during a rolling restart.',
   )
     .argument('<name>', 'the manager')
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')

@@ -33,10 +33,13 @@ interface ListFlags extends ClusterFlags {
 
 export function command(): Command {
   const nodes = createListCommand('nodes', 'A node is the place where one worker runs tasks.')
-    .argument('[id]', 'only this node, with its latest failures')
+    .argument('[id]', 'show only this node, with its latest failures')
     .option('--text <words>', 'list only nodes with these words in their id, state or labels')
     .addOption(
-      new Option('--order <key>', 'sort the list; a minus sorts downwards').choices(NODE_ORDERS),
+      new Option(
+        '--order <key>',
+        'sort the list by this key. A leading minus sorts in descending order',
+      ).choices(NODE_ORDERS),
     )
     .action(async (nodeId: string | undefined, flags: ListFlags) => {
       const { text, order } = flags;
@@ -63,7 +66,7 @@ export function command(): Command {
     createChangeCommand(
       'node',
       'remove',
-      'Remove the node, revoke its certificate and free its name. Its attempts are lost at once, and their tasks run elsewhere.',
+      'Remove a node, revoke its certificate and free its name. The attempts on the node are lost at once, and their tasks will run on other nodes.',
       (client, nodeId) => client.nodes.delete(nodeId),
       'is removed',
     ),
@@ -78,7 +81,10 @@ function drain(): Command {
       '--deadline <duration>',
       'after this time, stop the remaining tasks and run them elsewhere',
     )
-    .option('--wait', 'return when the nodes are empty; fail if a task would stay for ever')
+    .option(
+      '--wait',
+      'wait until the nodes are empty, and fail if a task would stay on one of them forever',
+    )
     .action(
       async (nodeIds: string[], flags: ClusterFlags & { deadline?: string; wait?: boolean }) => {
         continueOnOutputError(CHANGES_STAY);

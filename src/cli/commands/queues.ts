@@ -61,11 +61,14 @@ export function command(): Command {
       return client.queues.get(name);
     });
   return createListCommand('queues', 'Name a queue to see its details.')
-    .argument('[name]', 'show this one, with its settings and the reasons of its pending tasks')
+    .argument(
+      '[name]',
+      'show this queue, with its settings and the reasons why its tasks are pending',
+    )
     .addOption(
       new Option(
         '--history <range>',
-        'show how many tasks finished and attempts failed over this time',
+        'show how many tasks finished, and how many attempts failed, during this period',
       ).choices(THROUGHPUT_RANGES),
     )
     .addOption(
@@ -99,7 +102,7 @@ export function command(): Command {
     .addCommand(
       subcommand(
         'reset',
-        'Remove all settings of a queue. Its tasks and its pause stay.',
+        'Remove all settings of a queue. The tasks of the queue are kept, and a paused queue stays paused.',
         (client, name) => client.queues.reset(name),
       ),
     )
@@ -107,10 +110,10 @@ export function command(): Command {
     .addCommand(
       toggle(
         'resume',
-        'Start the tasks of a paused or postponed queue again, and of its postponed groups.',
+        'Start the tasks of a paused or postponed queue again. Postponed groups of the queue continue too.',
       ).option(
         '--after <task>',
-        'only let a halted group continue, without this failed task and those before it',
+        'only let the group that this failed task has halted continue, skipping this task and the failed tasks before it',
       ),
     );
 }

@@ -36,13 +36,13 @@ export const command = (): Command =>
     )
     .option(
       '--void <index:position>',
-      'remove the effect of this command, after making a copy of the directory; may be repeated',
+      'make a copy of the directory, and then remove the effect of this command in the log; may be repeated',
       collect,
     )
     .addOption(
       new Option(
         '--salvage-to <directory>',
-        'save what is readable of a damaged directory into this new one, which starts paused, and list what is not',
+        'copy whatever can be read from a damaged directory into this new directory, and list what cannot be read. The salvaged cluster starts paused',
       ).conflicts(['void', 'allowStaleDisk']),
     )
     .option('--yes', 'do not ask for confirmation')

@@ -47,7 +47,7 @@ export const command = (): Command =>
     .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
     .option(
       '--replace',
-      'for the directory of a stopped manager or agent: move its data into a subdirectory first. An agent keeps its volumes',
+      'restore into the directory of a stopped manager or agent. The existing data is first moved into a subdirectory, and an agent keeps its volumes',
     )
     .option(
       '--name <name>',
@@ -59,14 +59,17 @@ export const command = (): Command =>
     )
     .option(
       '--take-over',
-      'replace the lost cluster, and keep its id, tokens and workers. Rejected while that cluster has a quorum',
+      'replace the lost cluster, and keep its id, tokens and workers. This is rejected if the old cluster still has a quorum',
     )
     .addOption(
       recoveryKeyOption(
-        'the file with the recovery key that quorate init has shown. With --take-over, it brings back the secrets, and the workers reconnect by themselves',
+        'the file with the recovery key that quorate init printed. With --take-over, the key restores the secrets, and lets the workers reconnect by themselves',
       ),
     )
-    .option('--with-secrets', 'with the recovery key: give the secrets to an independent copy too')
+    .option(
+      '--with-secrets',
+      'also restore the secrets when you restore an independent copy. This needs the recovery key',
+    )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(run);

@@ -29,11 +29,11 @@ export const command = (): Command =>
   createBulkCommand(RETRY)
     .option(
       '--dependents',
-      'also run the tasks again that ended because of it outside its workflow, and those that succeeded behind its allowed failure',
+      "also rerun the tasks outside the task's workflow that ended because of it, and the tasks that succeeded after it because its failure was allowed",
     )
     .option(
       '--fresh',
-      'forget the steps and signals of a handler, so that it starts from its beginning with new idempotency keys: its effects repeat',
+      "discard the steps and signals of a handler, so that it starts from the beginning with new idempotency keys. The handler's side effects will happen again",
     )
     .hook('preAction', (retry) => {
       if (retry.opts()['fresh'] === true)

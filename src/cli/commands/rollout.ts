@@ -14,7 +14,11 @@ export interface RolloutFlags {
 export const addRolloutOptions = (command: Command): Command =>
   command
     .option('-d, --detach', 'do not wait for the rollout')
-    .option('--timeout <duration>', 'how long to wait; the rollout continues afterwards', '15m');
+    .option(
+      '--timeout <duration>',
+      'how long to wait for the rollout. The rollout itself continues after this time',
+      '15m',
+    );
 
 /** Call it before the change, so that a wrong flag changes nothing. null for --detach. */
 export const parseRolloutFlags = ({ detach, timeout }: RolloutFlags): number | null =>

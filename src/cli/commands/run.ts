@@ -47,12 +47,15 @@ export const command = (): Command =>
       'For a handler, the output is the JSON value that the handler returns. For a workflow or array, each line of output is printed after the name of its task.',
     ),
   )
-    .argument('[command...]', 'the command and its arguments, best after --')
+    .argument(
+      '[command...]',
+      'the command to run and its arguments. Put them after -- so that they are not read as flags',
+    )
     .option(
       '--file <path>',
-      'a workflow in YAML or JSON; - reads stdin; flags are defaults for its tasks',
+      "run the workflow in this YAML or JSON file; use - to read stdin. The other flags become defaults for the workflow's tasks",
     )
-    .option('-q, --quiet', 'nothing on stderr but errors')
+    .option('-q, --quiet', 'print only errors on stderr')
     .passThroughOptions()
     .addHelpText(
       'after',

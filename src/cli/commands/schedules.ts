@@ -33,8 +33,8 @@ export function command(): Command {
     'schedules',
     'A schedule submits a task at certain times. Name a schedule to see its details.',
   )
-    .argument('[id]', 'show this one, with its next due times')
-    .option('--failing', 'list only those that no longer succeed')
+    .argument('[id]', 'show this schedule, with its next due times')
+    .option('--failing', 'list only the schedules whose runs no longer succeed')
     .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
       await withClient(flags, async (client) => {
         if (scheduleId !== undefined) {
@@ -55,7 +55,7 @@ export function command(): Command {
     createChangeCommand(
       'schedule',
       'remove',
-      'Remove schedules. Their tasks continue.',
+      'Remove schedules. Tasks that the schedules have already submitted will continue.',
       (client, scheduleId) => client.schedules.delete(scheduleId),
       'is removed',
     ),
@@ -73,7 +73,7 @@ export function command(): Command {
     createChangeCommand(
       'schedule',
       'resume',
-      'Resume schedules. Due times during the pause are skipped.',
+      'Resume schedules. Runs that came due during the pause are skipped.',
       (client, scheduleId) => client.schedules.resume(scheduleId),
       'is resumed',
     ),
@@ -82,7 +82,7 @@ export function command(): Command {
     createChangeCommand(
       'schedule',
       'run',
-      'Submit a task of each schedule now, even if it is paused. Its due times stay.',
+      'Submit a task for each of these schedules now, even if the schedule is paused. The regular due times do not change.',
       (client, scheduleId) => client.schedules.run(scheduleId),
       ({ taskId }) => `submitted task ${taskId}`,
     ),
@@ -103,7 +103,10 @@ function add(): Command {
     'Create a schedule, or change the one with this id.',
   )
     .usage('[options] <id> [-- COMMAND ARGS...]')
-    .argument('<id>', 'the id of the schedule; the ids of its tasks begin with it')
+    .argument(
+      '<id>',
+      "the id of the schedule. The ids of the schedule's tasks will begin with this id",
+    )
     .argument('[command...]', 'the command and its arguments, after --')
     .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task');
   addTaskOptions(addFlags(subcommand, listFlags(SCHEDULE_ROWS)));

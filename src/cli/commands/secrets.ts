@@ -20,24 +20,33 @@ import { column, formatItems, numberColumn } from '../lib/table.js';
 
 export const command = (): Command =>
   createListCommand('secrets', 'No command shows the value of a secret.')
-    .argument('[name]', 'only those of this application')
+    .argument('[name]', 'list only the secrets of this application')
     .action((application: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async ({ secrets }) =>
         printList(flags, await secrets.list(application), formatSecrets, 'no secrets'),
       ),
     )
     .addCommand(
-      createChange('set', 'Set a secret from stdin or a hidden prompt. It restarts nothing.')
+      createChange(
+        'set',
+        'Set a secret, reading its value from stdin or from a hidden prompt. Nothing is restarted.',
+      )
         .argument('[name]', 'the secret')
         // Node.js would take --env-file for a flag of its own.
-        .option('--from <file>', 'set each NAME=VALUE of this env file instead; - for stdin')
+        .option(
+          '--from <file>',
+          'instead, set a secret for each NAME=VALUE in this env file; use - to read stdin',
+        )
         .allowExcessArguments()
         .action(set),
     )
     .addCommand(
-      createChange('revert', 'Make an earlier value the current one. It restarts nothing.')
+      createChange(
+        'revert',
+        'Make an earlier value of a secret the current value. Nothing is restarted.',
+      )
         .argument('<name>', 'the secret')
-        .option('--to <version>', 'default: the previous one')
+        .option('--to <version>', 'the version to go back to (default: the previous version)')
         .action((application: string, name: string, flags: ClusterFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
           return withClient(flags, async ({ secrets }) => {

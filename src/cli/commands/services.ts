@@ -46,7 +46,10 @@ export const command = (): Command =>
     'Name a service to see its instances. To create or change a service, use quorate apply.',
   )
     .argument('[name]', 'show this one')
-    .option('--max-instances <n>', 'show only this many, those that are not healthy first')
+    .option(
+      '--max-instances <n>',
+      'show at most this many instances, beginning with those that are not healthy',
+    )
     .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
       withClient(flags, async (client) => {
         const ifEmpty = 'no services yet: quorate apply FILE creates them';
@@ -88,7 +91,10 @@ export const command = (): Command =>
     )
     .addCommand(
       createChange('rollback', 'Roll out an earlier version.')
-        .option('--to <version>', 'default: the last other one that has served')
+        .option(
+          '--to <version>',
+          'the version to roll out (default: the most recent other version that has served)',
+        )
         .action((name: string, flags: ChangeFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
           return change(name, flags, (client, id) => client.services.rollback(id, version));
@@ -104,14 +110,17 @@ export const command = (): Command =>
       addTimeOptions(
         createClusterCommand(
           'logs',
-          'Print the output of the instances and of beforeRollout, each line with its id.',
+          "Print the output of a service's instances and of its beforeRollout task. Each line shows the id of the task that wrote it.",
         ),
       )
         .argument('<name>', 'the service')
-        .option('-f, --follow', 'follow the output, also of new instances, until Ctrl-C')
+        .option(
+          '-f, --follow',
+          'keep printing output until Ctrl-C, including the output of new instances',
+        )
         .option(
           '-n, --tail <lines>',
-          'the last lines of each instance (default: 20, or all with --since)',
+          'how many of the last lines to print for each instance (default: 20, or all with --since)',
         )
         .action(
           (id: string, flags: ClusterFlags & TimeFlags & { follow?: boolean; tail?: string }) => {

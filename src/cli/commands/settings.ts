@@ -15,10 +15,10 @@ type Flags = ClusterFlags & {
 
 export const command = (): Command =>
   createClusterCommand('settings', 'All managers share these settings.')
-    .option('--name <name>', 'the name of the cluster, for people')
+    .option('--name <name>', 'the display name of the cluster')
     .option(
       '--max-state-size <size>',
-      'the limit for all unfinished tasks, schedules and unique keys, such as 512MiB; beyond it submits are rejected',
+      'the size limit for all unfinished tasks, schedules and unique keys together, such as 512MiB. Above this limit, submits are rejected',
     )
     .option(
       '--max-payload-storage <size>',
@@ -27,7 +27,7 @@ export const command = (): Command =>
     .addOption(
       new Option(
         '--auto-create-volumes <boolean>',
-        'whether its first writer creates a volume; a restore or recovery turns it off',
+        'whether a volume is created automatically for the first task or service that writes to it. A restore or recovery turns this off',
       ).choices(['true', 'false']),
     )
     .action(async (flags: Flags) => {

@@ -12,10 +12,10 @@ export const command = (): Command =>
   )
     .argument('<id>', 'the task')
     .argument('<name>', 'the name of the signal')
-    .argument('[value]', 'its value, as JSON', 'null')
+    .argument('[value]', 'the value of the signal, as JSON', 'null')
     .option(
       '--request-id <id>',
-      'makes it safe to repeat the command: only the first with this id counts',
+      'an id that makes the command safe to repeat: only the first signal with this id is delivered',
     )
     .action(
       async (

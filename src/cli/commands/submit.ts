@@ -68,12 +68,18 @@ export const command = (): Command =>
       'Give a command after --, a --handler, or a file of JSON lines with many tasks. The command returns as soon as the cluster has stored the tasks durably.',
     ),
   )
-    .argument('[command...]', 'the command and its arguments, best after --')
+    .argument(
+      '[command...]',
+      'the command to run and its arguments. Put them after -- so that they are not read as flags',
+    )
     .option(
       '--file <path>',
-      'a file with a task as JSON on each line, as for POST /v1/tasks or from quorate tasks --json; - reads stdin; flags are defaults for all lines. A .yaml file is one workflow',
+      'submit the tasks in this file, one JSON task per line, in the format of POST /v1/tasks or quorate tasks --json; use - to read stdin. The other flags become defaults for all lines. A .yaml file is submitted as one workflow',
     )
-    .option('--wait', 'wait until the tasks are finished; exits 1 if one did not succeed')
+    .option(
+      '--wait',
+      'wait until the tasks have finished, and exit with 1 if any of them did not succeed',
+    )
     .passThroughOptions()
     .addHelpText(
       'after',

@@ -68,24 +68,27 @@ const create = (): Command =>
   createClusterCommand('create', 'Create a token. It is shown only once.')
     .argument('<name>', 'who or what uses the token')
     .addOption(
-      new Option('--role <role>', 'what it allows; each one up to admin includes those before it')
+      new Option(
+        '--role <role>',
+        'what the token allows. Each role up to admin includes the roles listed before it',
+      )
         .choices(ROLES)
         .makeOptionMandatory(),
     )
     .option('--ttl <duration>', 'the token expires after this time (default: never)')
     .option(
       '--label <name=value>',
-      'nodes that join with this worker token have exactly these labels; may be repeated',
+      'nodes that join with this worker token will have exactly these labels; may be repeated',
       collect,
     )
     .option(
       '--queue <pattern>',
-      "limit it to these queues and handlers: a name, or a prefix like 'billing-*'; may be repeated",
+      "limit the token to these queues and handlers. Give a name, or a prefix like 'billing-*'; may be repeated",
       collect,
     )
     .option(
       '--host <name>',
-      "with --queue: a host that routes of its services may have, or all below a domain, like '*.billing.example'; may be repeated",
+      "with --queue: a host name that the token may use in the routes of services, or all names below a domain, like '*.billing.example'; may be repeated",
       collect,
     )
     .addOption(systemCaOption())
@@ -119,9 +122,9 @@ const create = (): Command =>
 const revoke = (): Command =>
   createClusterCommand(
     'revoke',
-    'Revoke a token. It stops working at once. Its schedules keep running, and are listed.',
+    'Revoke a token. The token stops working at once. Schedules that were saved with the token keep running, and the command lists them.',
   )
-    .argument('<token>', 'its name or id')
+    .argument('<token>', 'the name or id of the token')
     .action(async (which: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const tokens = await client.tokens.list();
@@ -152,11 +155,11 @@ const revoke = (): Command =>
 const reset = (): Command =>
   createClusterCommand(
     'reset',
-    'Create a new admin token without an old one. Run it on the machine of the leader.',
+    "Create a new admin token when you have no working admin token. Run this command on the leader's machine.",
   )
     .requiredOption(
       '--data-dir <directory>',
-      'the data directory of that manager. You must be able to read its files',
+      'the data directory of the leader. You must be able to read its files',
     )
     .addOption(outOption())
     .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {

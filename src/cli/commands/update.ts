@@ -22,7 +22,11 @@ export const command = (): Command =>
   })
     .option('--priority <n>', 'the new priority: -1000 to 1000')
     .option('--run-at <time>', 'the new earliest start: 2026-12-24T18:00:00+01:00')
-    .addOption(new Option('--now', 'end any delay or backoff').conflicts('runAt'))
+    .addOption(
+      new Option('--now', 'end any delay or backoff, so that the tasks are due now').conflicts(
+        'runAt',
+      ),
+    )
     .hook('preAction', (self) => void parseUpdate(self.opts()));
 
 function parseUpdate({ priority, now, runAt = now ? 'now' : undefined }: Flags): TaskUpdate {

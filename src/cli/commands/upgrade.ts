@@ -10,7 +10,7 @@ export const command = (): Command =>
   ).addCommand(
     createClusterCommand(
       'finish',
-      'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
+      'Activate the newest cluster version that all managers support. After this, you cannot go back to the previous release.',
     ).action(async (flags: ClusterFlags) => {
       const version = await withClient(flags, (client) => client.cluster.finishUpgrade());
       printResult(flags, version, formatClusterVersion);

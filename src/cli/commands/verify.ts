@@ -11,7 +11,11 @@ export const command = (): Command =>
     'verify',
     'The states are compared at one revision. The command exits with 1 if they differ, and with 3 if a manager did not take part.',
   )
-    .option('--wait <duration>', 'how long to wait for the digests', '10m')
+    .option(
+      '--wait <duration>',
+      'how long to wait for the managers to report the digests (hashes) of their state',
+      '10m',
+    )
     .action(async (flags: ClusterFlags & { readonly wait: string }) => {
       const wait = parseDurationFlag(flags.wait, '--wait');
       const result = await withClient(flags, (client) => client.cluster.verify({ wait }));

@@ -19,7 +19,7 @@ export const command = (): Command =>
     'volumes',
     'A volume is also created automatically for the first task or service that writes to it.',
   )
-    .argument('[name]', 'show this one, and what uses it')
+    .argument('[name]', 'show this volume, and what uses it')
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async (client) => {
         if (name === undefined)
@@ -34,7 +34,7 @@ export const command = (): Command =>
     )
     .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
     .addCommand(
-      place('move', 'Use the copy of a volume that you have put on a node.').option(
+      place('move', 'Switch a volume to the copy that you have put on a node.').option(
         '--allow-outdated',
         'accept a copy that may lack the latest data',
       ),

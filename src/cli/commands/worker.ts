@@ -93,33 +93,39 @@ export function createCommand(): Command {
     )
     .addOption(managersOption())
     .addOption(tokenFileOption())
-    .option('--node <id>', 'the node it serves (default: the host name)')
+    .option('--node <id>', 'the id of the node that this worker serves (default: the host name)')
     .option(
       '--label <name=value>',
-      'a label of the node, for constraints; may be repeated',
+      'a label of the node, which the constraints of tasks can select; may be repeated',
       collect,
     )
-    .option('--cpu <amount>', 'how many cores it offers: 4, 0.5 or 500m (default: all)')
+    .option(
+      '--cpu <amount>',
+      'how many cores the node offers, such as 4, 0.5 or 500m (default: all)',
+    )
     .option(
       '--memory <amount>',
-      'how much memory it offers, and its programs may use together: 8192MiB, 8GiB (default: all but a reserve)',
+      'how much memory the node offers, such as 8192MiB or 8GiB. This also limits the memory of all its programs together (default: all memory except a reserve)',
     )
-    .option('--max-processes <n>', 'the most processes and threads of one task (default: 4096)')
+    .option(
+      '--max-processes <n>',
+      'the maximum number of processes and threads in one task (default: 4096)',
+    )
     .option(
       '--exec-user <user>',
-      'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/guides/worker.md)',
+      'the name or id of the user that programs run as. The worker must run as root for this (default: quorate-task if that user exists, or else nobody; see docs/guides/worker.md)',
     )
     .option(
       '--data-dir <directory>',
-      'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
+      "the directory for the worker's identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)",
     )
     .option(
       '--image-retention <duration>',
-      'remove an image that this worker has pulled this long after its last use, unless it is needed (default: 1h)',
+      'how long to keep an image that this worker has pulled after its last use. An image that is still needed is not removed (default: 1h)',
     )
     .option(
       '--max-log-size <size>',
-      'disk space for logs of tasks under --data-dir: those longer than 64KiB, and those to be kept (default: 1GiB, or a tenth of the disk; 0: none)',
+      'how much disk space the logs of tasks may use under --data-dir. A log is stored there if it is longer than 64KiB, or if its task asks to keep it. 0 stores no logs (default: 1GiB, or a tenth of the disk if that is less)',
     )
     .option(
       '--print-task-output',
@@ -127,18 +133,21 @@ export function createCommand(): Command {
     )
     .option(
       '--device <kind=ids>',
-      'devices that it offers, each for one task at a time: gpu=0,1,2,3; may be repeated (default: the GPUs of nvidia-smi)',
+      'devices that the node offers, such as gpu=0,1,2,3. Each device serves one task at a time; may be repeated (default: the GPUs that nvidia-smi lists)',
       collect,
     )
     .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
-    .option('--volumes <directory>', 'the directory for its volumes (default: in --data-dir)')
+    .option(
+      '--volumes <directory>',
+      "the directory for the node's volumes (default: inside --data-dir)",
+    )
     .option(
       '--slots <n>',
-      'how many tasks it runs at once (default: 10, or as many as --threads or --processes can run, for each --handlers)',
+      'how many tasks the worker runs at once (default: for each --handlers, 10, or as many as --threads or --processes can run)',
     )
     .option(
       '--handlers <file>',
-      'a module whose default export is defineHandlers({...}) of quorate/worker, a Python file or module such as shop.tasks, or a program with handlers; may be repeated',
+      'where to find handlers: a module whose default export is defineHandlers({...}) from quorate/worker, a Python file, a Python module such as shop.tasks, or a program that provides handlers; may be repeated',
       collect,
     )
     .option(
@@ -147,11 +156,11 @@ export function createCommand(): Command {
     )
     .option(
       '--processes <n>',
-      'how many processes run a Python file or program of --handlers, each with one task at a time unless it asks for more (default: one per core, at most --slots)',
+      'how many processes to start for each Python file or program in --handlers. A process runs one task at a time, unless its code asks for more (default: one per core, at most --slots)',
     )
     .option(
       '--max-tasks-per-process <n>',
-      'replace such a process after n tasks, for code that leaks (default: never)',
+      'replace each of those processes after n tasks, which helps with code that leaks memory (default: never)',
     )
     .option(
       '--python <interpreter>',
@@ -159,7 +168,7 @@ export function createCommand(): Command {
     )
     .option(
       '--allow <what>',
-      'what tasks may run beside handlers: exec (programs of this machine), container, or handlers for nothing else. May be repeated (default: all if all managers are on this machine, else handlers)',
+      'what tasks may run in addition to handlers: exec (programs on this machine) or container. Use handlers to allow nothing else. May be repeated (default: everything if all managers are on this machine, or else only handlers)',
       collect,
     )
     .option(
@@ -169,62 +178,65 @@ export function createCommand(): Command {
     )
     .option(
       '--allow-user <user>',
-      "a user that containers may run as, such as 1000:1000, or image for each image's own; without image, the first replaces that; may be repeated",
+      "a user that containers may run as, such as 1000:1000. The word image allows each image's own user. Unless you allow image, a task that names no user runs as the first allowed user; may be repeated",
       collect,
     )
     .option(
       '--allow-network <name>',
-      "a network that containers may use, beside none and the engine's own; may be repeated",
+      "a network that containers may use, in addition to none and the engine's default network; may be repeated",
       collect,
     )
     .option(
       '--allow-ulimit <name=max>',
-      'how high containers may set one of their ulimits: nofile=65535, or memlock=-1 for unlimited; may be repeated',
+      'the highest value that containers may set for a ulimit, such as nofile=65535, or memlock=-1 for unlimited; may be repeated',
       collect,
     )
     .option(
       '--grant <grant>',
-      'what else containers may have: cap=NET_ADMIN, device=/dev/fuse, sysctl=NAME, group=GROUP, label=NAME, label=PREFIX* or privileged. Some give root here: see SECURITY.md; may be repeated',
+      'an additional privilege that containers may have: cap=NET_ADMIN, device=/dev/fuse, sysctl=NAME, group=GROUP, label=NAME, label=PREFIX* or privileged. Some grants give root access to this machine: see SECURITY.md; may be repeated',
       collect,
     )
     .option(
       '--allow-port <port>',
-      'a static port below 1024 that services may have; may be repeated',
+      'a port below 1024 that services may use as a static port; may be repeated',
       collect,
     )
-    .option('--allow-service-exec', 'let quorate services exec run commands in its instances')
+    .option(
+      '--allow-service-exec',
+      'allow quorate services exec to run commands in the instances on this node',
+    )
     .option(
       '--docker-host <socket>',
-      'the unix socket of the container engine (default: DOCKER_HOST, else that of Docker or Podman)',
+      'the unix socket of the container engine (default: DOCKER_HOST, or else the socket of Docker or Podman)',
     )
     .addOption(
       new Option(
         '--isolation <mode>',
-        'how to find all processes of a command, so that they end with its task: see docs/reference/node-rules.md (default: the best way that works here)',
+        'how the worker tracks all processes of a command, so that it can end them when the task ends: see docs/reference/node-rules.md (default: the best mode that works on this machine)',
       ).choices(ISOLATION_MODES),
     )
-    .option('--insecure', 'talk to managers beyond loopback without TLS')
+    .option('--insecure', 'allow connections without TLS to managers that are not on loopback')
     .option(
       '--max-block <duration>',
-      'how long a handler without a timeout may compute without an await, before the worker ends',
+      'how long a handler without a timeout may block the event loop (compute without an await) before the worker exits',
       '5m',
     )
     .option(
       '--advertise <host>',
-      'where others reach the instances of services here (default: the address from which it reaches the managers)',
+      'the address at which others reach the instances of services on this node (default: the address from which the worker reaches the managers)',
     )
     .option(
       '--bind-address <ip>',
-      'where the containers of services publish their ports (default: the advertised address)',
+      'the IP address on which the containers of services publish their ports (default: the advertised address)',
     )
     .option(
       '--port-range <first-last>',
       'the ports for the instances of services (default: 20000-32000)',
     )
-    .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz here')
+    .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz at this address')
     .option(
       '--drain-timeout <duration>',
-      'how long its tasks may continue after SIGTERM; unfinished ones then return to the cluster',
+      'how long running tasks may continue after SIGTERM. Tasks that are still unfinished then go back to the cluster',
       `${(findOwnInstance()?.timeout ?? 10_000) / 1000}s`,
     );
   return addServiceOptions(worker);

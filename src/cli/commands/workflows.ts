@@ -35,21 +35,26 @@ export const command = (): Command =>
     'workflows',
     'You can pass the id of a workflow or array to cancel, retry, explain and delete.',
   )
-    .argument('[id]', 'show this one; with --json, its tasks follow on further lines')
-    .option('--limit <n>', 'the maximum number of workflows, or of its tasks; 0 for all', '50')
+    .argument('[id]', 'show this workflow. With --json, its tasks follow on further lines')
+    .option(
+      '--limit <n>',
+      'the maximum number of workflows to list, or of tasks when you show one workflow; 0 for all',
+      '50',
+    )
     .addOption(
-      new Option('--state <state>', 'only workflows, or tasks of one, in this state').choices(
-        MEMBER_STATES,
-      ),
+      new Option(
+        '--state <state>',
+        'only workflows in this state, or only tasks in this state when you show one workflow',
+      ).choices(MEMBER_STATES),
     )
     .option('--text <text>', 'only workflows with this text in their id, labels or error')
     .addOption(
-      new Option('--graph', 'show its stages, with fan-outs and long chains collapsed').conflicts([
-        'state',
-        'stage',
-      ]),
+      new Option(
+        '--graph',
+        'show the stages of the workflow, with fan-outs and long chains collapsed',
+      ).conflicts(['state', 'stage']),
     )
-    .option('--stage <id>', 'only the tasks of this stage of its graph')
+    .option('--stage <id>', "only the tasks in this stage of the workflow's graph")
     .action(async (id: string | undefined, flags: Flags) => {
       const max = parseLimit(flags.limit);
       const hasMore = await withClient(flags, (client) =>

@@ -34,9 +34,10 @@ export interface FilterFlags {
 }
 
 export const createKindOption = (): Option =>
-  new Option('--kind <kind>', 'only tasks of this kind; without it, only jobs').choices(
-    KIND_FILTERS,
-  );
+  new Option(
+    '--kind <kind>',
+    'only tasks of this kind. Without this flag, only jobs are selected',
+  ).choices(KIND_FILTERS);
 
 export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
   const hasPending = states.includes('pending');
@@ -49,7 +50,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     command.addOption(
       new Option(
         '--pending-reason <reason>',
-        'only pending tasks that wait for this reason; backlog: all that are due; delayed: scheduled or backoff',
+        'only pending tasks that are waiting for this reason. backlog selects all tasks that are due, and delayed selects both scheduled and backoff',
       ).choices(PENDING_FILTERS),
     );
   return command
@@ -63,16 +64,16 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--label <NAME=VALUE>', 'only tasks with this label')
     .option(
       '--since <time>',
-      'only tasks that finished since then, or were submitted since then if they are not finished: 2h, or 2026-12-24T18:00:00Z',
+      'only tasks that finished since this time, such as 2h (ago) or 2026-12-24T18:00:00Z. For an unfinished task, the time of its submit counts',
     )
-    .option('--until <time>', 'the same, until then')
+    .option('--until <time>', 'like --since, but only tasks before this time')
     .option(
       '--text <text>',
       'only tasks with this text in their id, command, input, output or error',
     )
     .option(
       '--fingerprint <id>',
-      'only failed or, with --state retrying, retrying tasks of this error group: see quorate failures',
+      'only the failed tasks of this error group, or its retrying tasks with --state retrying. quorate failures lists the groups',
     );
 }
 

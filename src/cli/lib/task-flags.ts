@@ -44,29 +44,29 @@ export function addTaskOptions(command: Command): Command {
   command
     .option(
       '--id <id>',
-      'your own id, so that a repeated submit is the same task (default: a new UUID)',
+      'an id of your choice. Submitting the same id again will not create a second task (default: a new UUID)',
     )
-    .option('--handler <name>', 'run a handler of the workers instead of a command')
+    .option('--handler <name>', 'run the handler with this name instead of a command')
     .option('--input <json>', "the handler's input")
     .option(
       '--image <name>',
-      'run the command in a container of this image; without a command, that of the image',
+      "run the command in a container of this image. If you give no command, the image's own command runs",
     );
   return addFlags(command, [...ONLY_CONTAINER_FLAGS, ...PROGRAM_FLAGS, ...listFlags(REQUEST_ROWS)])
     .option(
       '--depends-on <id[=condition]>',
-      'a task, workflow or array that must have succeeded first; or ID=CONDITION, such as failed, finished or always; may be repeated',
+      'a task, workflow or array that must succeed before this task starts. To wait for another outcome, write ID=CONDITION, with a condition such as failed, finished or always; may be repeated',
       collect,
     )
-    .option('--skip-results', 'do not give it the results of its dependencies')
+    .option('--skip-results', 'do not pass the results of the dependencies to the task')
     .option(
       '--array <from-to>',
-      'run it once for each index, as tasks ID:INDEX with QUORATE_ARRAY_INDEX: 1-5000',
+      'run the task once for each index in a range, such as 1-5000. Each element has the id ID:INDEX, and finds its index in QUORATE_ARRAY_INDEX',
     )
-    .option('--inputs <json>', 'run it once for each item of this list, as an array')
+    .option('--inputs <json>', 'run the task once for each item of this JSON list, as an array')
     .option(
       '--matrix <name=values>',
-      'run it once for each combination, as an array: NODE=20,22; may be repeated',
+      'run the task once for each combination of values, as an array, such as NODE=20,22; may be repeated',
       collect,
     )
     .option(
@@ -76,9 +76,9 @@ export function addTaskOptions(command: Command): Command {
     )
     .option(
       '--max-parallel <n>',
-      'the most elements of the array that run at once (default: no limit)',
+      'the maximum number of elements of the array that run at once (default: no limit)',
     )
-    .option('--fail-fast', 'the first failure cancels the rest of the array or workflow');
+    .option('--fail-fast', 'cancel the rest of the array or workflow as soon as one task fails');
 }
 
 /** The options of a task, without `run` and `id`. Also the defaults for the lines of --file. */

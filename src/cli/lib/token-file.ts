@@ -17,7 +17,7 @@ export interface Credentials {
 export const tokenFileOption = (): Option =>
   new Option(
     '--token-file <file>',
-    'the file with your token, if the managers require one (or put the token itself into QUORATE_TOKEN)',
+    'the file with your token, if the managers require a token. You can also put the token itself into QUORATE_TOKEN',
   ).env('QUORATE_TOKEN_FILE');
 
 /** Throws a UsageError that does not contain the text, because that could be a secret. */
@@ -85,7 +85,7 @@ function openNew(path: string): number {
 export const systemCaOption = (): Option =>
   new Option(
     '--system-ca',
-    "for a proxy that ends TLS: the token trusts the CAs of the system, not the cluster's own",
+    "verify the server with the system's CAs instead of the cluster's own CA when this token is used. Use this behind a proxy that terminates TLS",
   );
 
 export const outOption = (): Option =>

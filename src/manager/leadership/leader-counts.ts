@@ -26,7 +26,7 @@ export class LeaderCounts {
   );
   readonly runSeconds = new Histogram(
     'task_run_duration_seconds',
-    'How long attempts ran that finished their task',
+    'How long the final attempt of each finished task ran',
     TASK_BUCKETS,
   );
   readonly workflows = { succeeded: 0, failed: 0, cancelled: 0 };

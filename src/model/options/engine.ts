@@ -77,18 +77,20 @@ export const ENGINE_ROWS = {
     {
       ...DETAILS,
       default: [],
-      description: 'Directories in memory: PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
+      description:
+        'Directories that are kept in memory. Write PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
     },
   ),
   capDrop: option(CAPABILITIES, {
     ...DETAILS,
     default: [],
-    description: 'Capabilities that the container loses, such as NET_RAW or ALL',
+    description: 'Linux capabilities to remove from the container, such as NET_RAW or ALL',
   }),
   capAdd: option(CAPABILITIES, {
     ...DETAILS,
     default: [],
-    description: 'Capabilities that it gains. The worker needs --grant cap=NAME for each',
+    description:
+      'Linux capabilities to add to the container. The worker needs --grant cap=NAME for each',
   }),
   devicePaths: option(
     listOf(
@@ -116,19 +118,20 @@ export const ENGINE_ROWS = {
       ...DETAILS,
       default: [],
       description:
-        'Further groups of its user, by name or id. The worker needs --grant group=GROUP for each',
+        "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each",
     },
   ),
   containerLabels: option(LABELS, {
     ...DETAILS,
     default: {},
     description:
-      'Its labels in the engine. The worker needs --grant label=NAME for each, and a token that is limited to queues can set none',
+      'Labels to set on the container in the engine. The worker needs --grant label=NAME for each. A token that is limited to queues cannot set any',
   }),
   privileged: option(boolean, {
     ...DETAILS,
     default: false,
-    description: 'Gives it all capabilities and devices. The worker needs --grant privileged',
+    description:
+      'Gives the container all capabilities and devices. The worker needs --grant privileged',
   }),
 };
 

@@ -61,19 +61,19 @@ function section<Fields extends Rows, Stored extends object>(
 const COUNT = integer(1, 1_000_000);
 
 const RATE = object({
-  max: option(COUNT, { description: 'Starts in each period' }),
-  per: option(duration({ min: '1ms', max: '31d' }), { description: 'The period' }),
+  max: option(COUNT, { description: 'How many tasks may start in each period' }),
+  per: option(duration({ min: '1ms', max: '31d' }), { description: 'The length of the period' }),
   burst: option(nullable(COUNT), {
     default: null,
     description:
-      'Starts that are allowed at once, ahead of the steady rate. Without it, no period has more than max starts, spread over the period or one minute, whichever is shorter',
+      'How many tasks may start at once, ahead of the steady rate. Without a burst, no period has more than max starts, and the starts are spread over the period or over one minute, whichever is shorter',
   }),
 });
 
 const limits = (whose: string) => ({
   concurrency: option(COUNT, {
     default: null,
-    description: `The most attempts of ${whose} at one time, in the whole cluster`,
+    description: `How many attempts of ${whose} may run at the same time, in the whole cluster`,
   }),
   rateLimit: option(
     {
@@ -81,7 +81,11 @@ const limits = (whose: string) => ({
       format: ({ max, per, burst }: Values<typeof RATE.fields>) =>
         `${max} per ${formatExactDuration(per)}${burst === null ? '' : `, burst ${burst}`}`,
     },
-    { default: null, description: `The most starts of ${whose} in a period`, syntax: 'rate' },
+    {
+      default: null,
+      description: `How many attempts of ${whose} may start in a period`,
+      syntax: 'rate',
+    },
   ),
 });
 const GROUP_ROWS = limits('each group');
@@ -119,13 +123,13 @@ export const DEFAULTABLE_ROWS = having(TASK_ROWS, 'queueDefault');
 export const QUEUE_ROWS = {
   ...limits('the queue'),
   perGroup: section(GROUP_ROWS, defaultsOf(GROUP_ROWS), {
-    description: 'Limits for each group. Tasks without a group are exempt',
+    description: 'Limits that apply to each group separately. Tasks without a group are exempt',
     flag: 'group',
   }),
   groupLimits: option(GROUP_LIMITS, {
     default: {},
     description:
-      'Limits of single groups, in place of those for each group, such as {"acme":{"concurrency":9}}. null removes an entry',
+      'Limits for particular groups, which replace the limits for each group, such as {"acme":{"concurrency":9}}. null removes an entry',
   }),
   ordered: option(boolean, {
     default: false,
@@ -134,7 +138,7 @@ export const QUEUE_ROWS = {
   haltOnFailure: option(boolean, {
     default: false,
     description:
-      'A failed task halts its ordered group, until it is retried or the group is resumed after it',
+      'When a task fails, its ordered group halts until you retry the task or resume the group after that task',
   }),
   maxPending: option(integer(1, 1e9), {
     default: null,
@@ -142,13 +146,15 @@ export const QUEUE_ROWS = {
   }),
   weight: option(number(0.001, 1000), {
     default: 1,
-    description: 'Its share of the slots, relative to other queues with tasks of the same priority',
+    description:
+      "The queue's share of the slots, relative to other queues that have tasks of the same priority",
   }),
   retention: section(RETENTION_ROWS, defaultsOf(RETENTION_ROWS), {
     description: 'How long finished tasks are kept, by outcome',
   }),
   defaults: section(DEFAULTABLE_ROWS, {} as Partial<Values<typeof DEFAULTABLE_ROWS>>, {
-    description: 'Options for tasks that are submitted without them, such as {"timeout":"30s"}',
+    description:
+      'Default options for tasks that are submitted without those options, such as {"timeout":"30s"}',
     syntax: 'json',
   }),
 };

@@ -47,25 +47,27 @@ export const PROGRAM_ROWS = {
   }),
   stopSignal: option(SIGNAL, {
     default: 'SIGTERM',
-    description: 'The first signal to the command when it is stopped: SIGINT, SIGQUIT, ...',
+    description: 'The signal that is sent first to stop the command: SIGINT, SIGQUIT, ...',
     syntax: 'signal',
     traits: ['service'],
   }),
   stopScope: option(oneOf('all', 'main'), {
     default: 'all',
     description:
-      'Who gets that signal: all processes at once, or the main one and each other once its parent has ended',
+      'Which processes get the stop signal. With all, every process gets it at once. With main, the main process gets it first, and each other process gets it when its parent has ended',
     placeholder: 'scope',
     traits: ['service'],
     since: 3,
   }),
   mergeOutput: option(boolean, {
     default: false,
-    description: 'Writes stderr of the command to its stdout, in the exact order',
+    description:
+      "Sends the command's stderr to its stdout, so that the output keeps its exact order",
   }),
   childTimeout: option(duration({ max: '1h' }), {
     default: '5s',
-    description: 'How long processes that the command has started may run after its end',
+    description:
+      "How long the command's child processes may keep running after the command has ended",
   }),
 };
 
@@ -80,11 +82,14 @@ export interface Mount {
 const MOUNT = object({
   source: option(ABSOLUTE_PATH, { description: "The path on the worker's machine" }),
   target: option(ABSOLUTE_PATH, { description: 'The path in the container' }),
-  readOnly: option(boolean, { default: false, description: 'The container cannot change it' }),
+  readOnly: option(boolean, {
+    default: false,
+    description: 'Makes the mount read-only for the container',
+  }),
   shared: option(boolean, {
     default: false,
     description:
-      'Several instances of a service may write to it at once, or a task beside a service',
+      'Lets several instances of a service write to the mount at once, or lets a task write to it while a service does',
   }),
 });
 
@@ -110,7 +115,7 @@ export const CONTAINER_ROWS = {
   entrypoint: option(WORDS, {
     default: null,
     description:
-      "Replaces the image's entry point (with none, if it is empty), and drops its command",
+      "Replaces the image's entry point and drops the image's command. The value is the new entry point (empty for none)",
     syntax: 'entrypoint',
   }),
   mounts: option(
@@ -128,7 +133,8 @@ export const CONTAINER_ROWS = {
     ),
     {
       default: [],
-      description: "Files or folders of the worker's machine, and their paths in the container",
+      description:
+        "Files or folders on the worker's machine, each with the path at which the container sees it",
       flag: 'mount',
       syntax: 'mount',
     },
@@ -143,7 +149,8 @@ export const CONTAINER_ROWS = {
   ),
   network: option(text({ pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$' }), {
     default: null,
-    description: "The container's network: none, host, or one that the engine has",
+    description:
+      "The container's network: none, host, or the name of a network of the container engine",
     defaultText: "the engine's own",
   }),
   hostname: option(text({ pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$' }), {
@@ -153,7 +160,8 @@ export const CONTAINER_ROWS = {
   }),
   pull: option(oneOf('missing', 'always', 'never'), {
     default: 'missing',
-    description: 'When the image is pulled: missing (if the engine lacks it), always or never',
+    description:
+      'When to pull the image: missing (only if the engine does not have it), always or never',
     placeholder: 'when',
   }),
   pullTimeout: option(duration({ max: '1d' }), {
@@ -163,7 +171,7 @@ export const CONTAINER_ROWS = {
   init: option(boolean, {
     default: true,
     description:
-      "Runs the command under the engine's init, which forwards signals. false makes it process 1",
+      "Runs the command under the engine's init process, which forwards signals. With false, the command itself is process 1",
   }),
   shmSizeMiB: option(size(1, 2 ** 30), {
     default: null,
@@ -173,13 +181,13 @@ export const CONTAINER_ROWS = {
   ulimits: option(ULIMITS, {
     default: null,
     description:
-      'Resource limits by name, such as nofile: a number, or soft and hard. -1 is unlimited',
+      'Resource limits by name, such as nofile. Each limit is a number, or a soft and a hard value. -1 means unlimited',
     defaultText: "the engine's",
     flag: null,
   }),
   stopSignal: option(SIGNAL, {
     default: null,
-    description: 'The first signal to the container when it is stopped',
+    description: 'The signal that is sent first to stop the container',
     defaultText: "the image's",
     syntax: 'signal',
   }),

@@ -7,7 +7,7 @@ export const SCHEDULE_ROWS = {
   cron: option(text({ maxLength: 256 }), {
     default: null,
     description:
-      "Minute, hour, day of the month, month and day of the week: '30 2 * * 1-5' is half past two, Monday to Friday. Also @daily, or six fields with the second first",
+      "A cron pattern with the minute, hour, day of the month, month and day of the week. '30 2 * * 1-5' means 2:30 from Monday to Friday. You can also use @daily, or six fields that begin with the seconds",
     placeholder: 'pattern',
   }),
   timeZone: option(text({ maxLength: 64 }), {
@@ -16,9 +16,9 @@ export const SCHEDULE_ROWS = {
   }),
   every: option(duration({ min: '1s', max: '36500d' }), {
     default: null,
-    description: 'The interval between due times',
+    description: 'Runs the schedule at this fixed interval',
   }),
-  at: option(time, { default: null, description: 'The only due time' }),
+  at: option(time, { default: null, description: 'Runs the schedule only once, at this time' }),
   startWithin: option(duration({ min: '1s', max: '365d' }), {
     default: null,
     description: 'A run expires if it has not started this long after its due time',
@@ -26,12 +26,12 @@ export const SCHEDULE_ROWS = {
   overlap: option(oneOf('allow', 'skip', 'replace'), {
     default: 'allow',
     description:
-      'What happens at a due time while the previous task is not finished: allow both, skip the new one, or replace the previous one, which is cancelled first',
+      'What happens if a run comes due while the previous task is unfinished: allow runs both tasks, skip leaves out the new task, and replace cancels the previous task first',
     placeholder: 'what',
   }),
   catchUp: option(oneOf('latest', 'all'), {
     default: 'latest',
-    description: 'Which missed due times are caught up: the latest, or all',
+    description: 'Which missed due times are run afterwards: only the latest, or all of them',
     placeholder: 'which',
   }),
 };

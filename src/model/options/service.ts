@@ -14,13 +14,15 @@ const HEADER_VALUE = text({ pattern: '^[\\x20-\\x7e]*$', maxLength: 4096 });
 export const UPDATE_ROWS = {
   maxSurge: option(INSTANCES, {
     default: 1,
-    description: 'How many instances may exist beyond `replicas`, without those on draining nodes',
+    description:
+      'How many instances may exist in addition to `replicas`. Instances on draining nodes do not count',
     defaultText:
       '1, or 0 if it is exclusive, or has a static port or a writable mount that is not shared',
   }),
   maxUnavailable: option(INSTANCES, {
     default: 0,
-    description: 'How many fewer than `replicas` an update may leave available',
+    description:
+      'How far the number of available instances may fall below `replicas` during an update',
     defaultText: '0, or 1 if maxSurge is 0',
   }),
   minHealthyTime: option(duration({ max: '1h' }), {
@@ -37,7 +39,7 @@ export const UPDATE_ROWS = {
   }),
   maxFailures: option(INSTANCES, {
     default: 1,
-    description: 'An update is rolled back when more of its instances have failed',
+    description: 'An update is rolled back when more than this many of its instances have failed',
   }),
 };
 
@@ -57,7 +59,7 @@ export const CHECK_ROWS = {
 export const BEFORE_ROLLOUT_ROWS = {
   timeout: option(duration({ min: '1s', max: '7d' }), {
     default: '1h',
-    description: 'How long it may run',
+    description: 'How long the task may run',
   }),
 };
 
@@ -75,7 +77,8 @@ export const SERVICE_ROWS = {
   // Traefik polls every 5 s by default, and applies a change within 2 s.
   shutdownDelay: option(duration({ max: '1h' }), {
     default: '10s',
-    description: 'The time between unlisting an instance and signalling it',
+    description:
+      'How long to wait between removing an instance from the endpoints and sending it the stop signal',
     defaultText: '10s if it has ports and is not exclusive, else 0',
   }),
 };

@@ -38,29 +38,35 @@ const LABEL_VALUE = text({ maxLength: 256 });
 export const RESOURCES = object({
   cpuMillis: option(integer(0, 10_000_000), {
     default: 0,
-    description: 'How much processor time it needs',
+    description: 'How much CPU the task needs',
     hint: 'In thousandths of a core',
     flag: 'cpu',
     syntax: 'cpu',
   }),
   memoryMiB: option(size(0, 100_000_000), {
     default: 0,
-    description: 'How much memory it needs',
+    description: 'How much memory the task needs',
     flag: 'memory',
   }),
   slots: option(integer(0, 100_000), {
     default: 1,
-    description: 'How many slots of its node it takes',
+    description: 'How many slots the task occupies on its node',
     flag: 'slots',
   }),
 });
 
 export const CONSTRAINT = object({
-  label: option(LABEL, { description: 'A label of nodes, or node.id for their ids' }),
-  operator: option(oneOf('in', 'notIn', 'exists', 'notExists'), {
-    description: 'A node without the label is in no set of values',
+  label: option(LABEL, {
+    description: 'The name of a node label, or node.id to match the id of the node',
   }),
-  values: option(list(LABEL_VALUE, 64), { default: [], description: 'For in and notIn' }),
+  operator: option(oneOf('in', 'notIn', 'exists', 'notExists'), {
+    description:
+      'How the label is compared. A node that lacks the label never counts as having one of the values',
+  }),
+  values: option(list(LABEL_VALUE, 64), {
+    default: [],
+    description: 'The values for the operators in and notIn',
+  }),
 });
 
 /** `zone in a,b; !spot`, as --constraint takes them. */
@@ -76,20 +82,21 @@ const formatConstraints = (constraints: readonly Values<typeof CONSTRAINT.fields
 const BACKOFF = object({
   delay: option(duration({ max: '1d' }), {
     default: '1s',
-    description: 'The wait before the second attempt. It doubles with each attempt',
+    description:
+      'How long to wait before the second attempt. The wait doubles with each further attempt',
     flag: 'backoff',
   }),
   maxDelay: option(duration({ max: '60d' }), {
     default: '1m',
     description:
-      'The longest wait between attempts. If it is not longer than the first wait, all waits are the same',
+      'The longest wait between attempts. If this is not longer than the first wait, all waits have the same length',
     defaultText: '1m, or 60 times the first wait if that is more',
     flag: 'max-backoff',
   }),
   jitter: option(number(0, 1), {
     default: 0,
     description:
-      'The random share of each wait, so that tasks that failed together are not retried together',
+      'The fraction of each wait that is random, so that tasks that failed together are not retried together',
     placeholder: 'share',
   }),
 });
@@ -102,10 +109,17 @@ const VOLUME = object({
   name: option(text({ pattern: VOLUME_NAME_PATTERN }), { description: 'The name of the volume' }),
   target: option(nullable(text({ pattern: '^/[^\\x00]+$', maxLength: 4096 })), {
     default: null,
-    description: 'Its path in a container. A program finds it in QUORATE_VOLUME_NAME instead',
+    description:
+      'The path of the volume in a container. A program finds the path in QUORATE_VOLUME_NAME instead',
   }),
-  readOnly: option(boolean, { default: false, description: 'It only reads, also beside a writer' }),
-  shared: option(boolean, { default: false, description: 'Others may write to it at once' }),
+  readOnly: option(boolean, {
+    default: false,
+    description: 'The task only reads the volume, so it can run while another task writes',
+  }),
+  shared: option(boolean, {
+    default: false,
+    description: 'Other tasks may write to the volume at the same time',
+  }),
 });
 
 /** `db:/data:ro`, as --volume takes it. */
@@ -115,7 +129,8 @@ const formatVolume = ({ name, target, readOnly, shared }: Values<typeof VOLUME.f
 export const MAX_KEY_CHARS = 256;
 const UNIQUE = object({
   key: option(text({ minLength: 1, maxLength: MAX_KEY_CHARS }), {
-    description: 'At most one task of the queue with this key runs at a time',
+    description:
+      'A unique key. Among the tasks of a queue that have this key, at most one runs at a time',
     flag: 'unique',
     placeholder: 'key',
   }),
@@ -126,7 +141,7 @@ const UNIQUE = object({
   onConflict: option(oneOf('reject', 'ignore', 'replace', 'coalesce'), {
     default: 'reject',
     description:
-      'What happens while the key is taken: reject this task, ignore it (the response names the other one), replace the other one, or coalesce (one runs, and the newest one waits)',
+      'What happens if the key is already taken: reject refuses the new task, ignore drops it and responds with the existing task, replace replaces the existing task, and coalesce lets one task run while the newest task waits',
     flag: 'on-conflict',
     placeholder: 'what',
   }),
@@ -134,7 +149,7 @@ const UNIQUE = object({
     default: 0,
     defaultText: '0, no limit',
     description:
-      'The longest that a debounce waits: the delay ends this long after the first submit that has not run',
+      'The longest time that debouncing can delay a task, counted from the first submit that has not run yet',
   }),
 });
 
@@ -143,23 +158,25 @@ export const TASK_ROWS = {
   // Stored as empty if it is the default. Read it with `queueOf`.
   queue: option(id, {
     default: '',
-    description: 'Its queue, which can have limits, and defaults for other options',
+    description: "The task's queue. A queue can have limits, and defaults for the other options",
     defaultText: 'the name of the handler, or "default"',
     see: 'queues.md',
   }),
   group: option(text({ maxLength: 128 }), {
     default: '',
-    description: 'A tenant or key. The groups of a queue take turns, and can have limits',
+    description:
+      "The task's group, such as a tenant or customer. The groups of a queue take turns, and each group can have limits",
   }),
   priority: option(integer(-1000, 1000), {
     default: 0,
-    description: 'From -1000 to 1000, higher first',
+    description:
+      "The task's priority, from -1000 to 1000. Tasks with a higher priority start first",
     traits: ['queueDefault'],
   }),
   preemptible: option(boolean, {
     default: false,
     description:
-      'It may be stopped, and runs again later, to make room for a higher priority or a missing replica',
+      'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
     see: 'scheduling.md#preemption',
     traits: ['queueDefault'],
     since: 2,
@@ -167,7 +184,7 @@ export const TASK_ROWS = {
   maxAttempts: option(integer(1, 1000), {
     default: 3,
     description:
-      'How many attempts may fail or time out. With 1, a lost attempt is final too, unless the task sets maxLostAttempts',
+      'How many attempts may fail or time out before the task fails. With 1, the task is not repeated after a lost attempt either, unless the task sets maxLostAttempts',
     defaultText: '3, or 1 for quorate run',
     see: 'attempts.md',
     traits: ['toWorker', 'queueDefault'],
@@ -175,7 +192,7 @@ export const TASK_ROWS = {
   maxLostAttempts: option(integer(0, 1000), {
     default: 10,
     description:
-      'How often it runs again after its node was lost. With only one attempt, this applies only if the task itself sets both options',
+      'How many times the task may run again after its node was lost. If maxAttempts is 1, this only applies if the task itself sets both options',
   }),
   backoff: option(
     adjust(BACKOFF, (backoff, { maxDelay }) =>
@@ -183,44 +200,51 @@ export const TASK_ROWS = {
         ? { ...backoff, maxDelay: getDefaultMaxDelay(backoff.delay) }
         : backoff,
     ),
-    { default: {}, description: 'The waits between its attempts', traits: ['queueDefault'] },
+    {
+      default: {},
+      description: 'How long to wait between the attempts of the task',
+      traits: ['queueDefault'],
+    },
   ),
   nonRetryableExitCodes: option(list(integer(1, 255), 255), {
     default: [],
-    description: 'A program that ends with one of these codes is not tried again',
+    description: 'The task is not retried if its program exits with one of these codes',
     syntax: 'exitCodes',
   }),
   skipExitCodes: option(list(integer(1, 255), 255), {
     default: [],
-    description: 'A program that ends with one of these codes is skipped, and so is what needs it',
+    description:
+      'The task is skipped, along with the tasks that need its success, if its program exits with one of these codes',
     see: 'workflows.md#conditional-branches-and-optional-tasks',
     syntax: 'exitCodes',
   }),
   allowFailure: option(boolean, {
     default: false,
-    description: 'If it fails, its dependents still run and its workflow can succeed',
+    description:
+      'If the task fails, the tasks that depend on it will still run, and its workflow can still succeed',
     see: 'workflows.md#conditional-branches-and-optional-tasks',
   }),
   timeout: option(duration({ max: '365d' }), {
     default: 0,
-    description: 'The longest run of one attempt, or 0 for no limit',
+    description: 'How long one attempt may run, or 0 for no limit',
     traits: ['toWorker', 'queueDefault'],
   }),
   stopTimeout: option(duration({ max: '1h' }), {
     default: '5s',
-    description: 'The time between asking it to stop and killing it',
+    description: 'How long to wait between asking the task to stop and killing it',
     traits: ['toWorker', 'queueDefault', 'service'],
   }),
   logRetention: option(duration({ max: '36500d' }), {
     default: 0,
     description:
-      'How long the whole log of an attempt stays on its node after its end, if there is space. With 0, a minute after a success, and otherwise a day',
+      'How long the node keeps the full log of an attempt after the attempt has ended, if there is space. With 0, the log is kept for a minute after a success, and otherwise for a day',
     see: 'logs.md',
     traits: ['toWorker', 'queueDefault', 'service'],
   }),
   resources: option(RESOURCES, {
     default: {},
-    description: 'What it reserves on its node. For programs, memory and CPU are also limits',
+    description:
+      'The resources that the task reserves on its node. For a program, the memory and CPU are also enforced as limits',
     see: 'worker.md#memory-and-cpu-limits',
     traits: ['placement', 'queueDefault'],
   }),
@@ -228,7 +252,7 @@ export const TASK_ROWS = {
     { ...list(CONSTRAINT, 32), format: formatConstraints },
     {
       default: [],
-      description: 'Rules that a node must all match to run it',
+      description: 'The task only runs on a node that matches all of these rules',
       flag: 'constraint',
       syntax: 'constraint',
       traits: ['placement', 'service'],
@@ -236,7 +260,8 @@ export const TASK_ROWS = {
   ),
   devices: option(adjust(map(DEVICE_KIND_PATTERN, integer(1, 10_000), 64), sortedKeys), {
     default: {},
-    description: 'How many devices of each kind, such as gpu, it needs for itself',
+    description:
+      'How many devices of each kind (for example gpu) the task needs for its exclusive use',
     see: 'tasks.md#devices-and-secrets',
     flag: 'device',
     syntax: 'device',
@@ -249,7 +274,7 @@ export const TASK_ROWS = {
     {
       default: [],
       description:
-        'Names of secrets of the worker, or of its application. A program gets them as variables, a handler in its context',
+        "The names of the secrets that the task needs, from the worker or from the task's application. A program gets them as environment variables, and a handler gets them in its context",
       see: 'tasks.md#devices-and-secrets',
       flag: 'secret',
       syntax: 'secret',
@@ -258,7 +283,8 @@ export const TASK_ROWS = {
   ),
   volumes: option(list({ ...VOLUME, format: formatVolume }, 16), {
     default: [],
-    description: 'Directories of one node that outlive it. It runs on that node',
+    description:
+      'The volumes that the task uses. A volume is a directory on one node that outlives the task, and the task will run on that node',
     see: 'volumes.md',
     flag: 'volume',
     syntax: 'volume',
@@ -267,47 +293,54 @@ export const TASK_ROWS = {
   placement: option(oneOf('auto', 'pack', 'spread'), {
     default: 'auto',
     description:
-      'How its node is chosen: pack prefers the fullest, spread the emptiest, and auto packs a task that declares CPU, memory or devices',
+      "How the task's node is chosen: pack prefers the fullest node, spread prefers the emptiest node, and auto uses pack if the task declares CPU, memory or devices",
     see: 'scheduling.md#packing-and-spreading',
     placeholder: 'strategy',
     traits: ['placement'],
   }),
-  runAt: option(time, { default: 0, description: 'The earliest start', defaultText: '0, at once' }),
+  runAt: option(time, {
+    default: 0,
+    description: 'The earliest time at which the task may start',
+    defaultText: '0, at once',
+  }),
   // A delay is often computed from a date, which may have passed.
   delay: option(duration({ max: '36500d', allowsNegative: true }), {
     default: 0,
     description:
-      'The time between the submit and the earliest start. A negative number counts as 0',
+      'How long the task must wait after the submit before it may start. A negative number counts as 0',
   }),
   startDeadline: option(time, {
     default: 0,
     defaultText: '0, no limit',
-    description: 'The time by which it must have started, or else it fails',
+    description: 'The task fails if it has not started by this time',
   }),
   deadline: option(time, {
     default: 0,
     defaultText: '0, no limit',
-    description: 'The time by which it must have finished, or else it is stopped and fails',
+    description: 'The task is stopped and fails if it has not finished by this time',
   }),
   unique: option(nullable(shorthand(UNIQUE, 'key')), {
     default: null,
-    description: 'A key, or an object with one. At most one task of the queue with this key runs',
+    description:
+      'A unique key, or an object with a key and its options. Among the tasks of a queue that have this key, at most one runs at a time',
     see: 'tasks.md#unique-keys',
   }),
   exclusive: option(boolean, {
     default: false,
-    description: 'Its attempts never overlap, even in a partition. For programs and containers',
+    description:
+      'Ensures that two attempts of the task never run at the same time, even during a network partition. Only for programs and containers',
     see: 'exclusive.md',
     traits: ['service'],
   }),
   leaseDuration: option(duration({ min: '1s', max: formatExactDuration(MAX_LEASE_DURATION_MS) }), {
     default: '10s',
-    description: 'How long an exclusive attempt may run without reaching a quorum',
+    description:
+      'How long an exclusive attempt may keep running while its worker cannot reach a majority of the managers',
     traits: ['service'],
   }),
   labels: option(map(LABEL_PATTERN, LABEL_VALUE, 64), {
     default: {},
-    description: 'Names and values by which lists can be filtered',
+    description: 'Names and values that you can use to filter lists of tasks',
     flag: 'label',
     traits: ['service'],
   }),
@@ -319,7 +352,7 @@ export const TASK_ROWS = {
     {
       default: {},
       description:
-        'Context for the handler and its middleware, such as traceparent. A repeated submit may have other headers; the first ones stay',
+        'Context for the handler and its middleware, such as traceparent. If you repeat a submit with different headers, the task keeps the first headers',
       flag: 'header',
     },
   ),
@@ -330,7 +363,8 @@ export const TASK_ROWS = {
   }),
   tokenId: option(text({}), {
     default: '',
-    description: "The id of the submitter's token. Unlike a name, it never passes to another token",
+    description:
+      "The id of the submitter's token. Unlike a name, an id is never reused for another token",
     traits: ['readOnly'],
   }),
 };

@@ -16,8 +16,8 @@ const exceeds = (value: number, max: number): boolean => max >= 0 && (value < 0 
 
 const AMOUNT = integer(-1, Number.MAX_SAFE_INTEGER);
 const PAIR = object({
-  soft: option(AMOUNT, { description: 'The limit in force' }),
-  hard: option(AMOUNT, { description: 'How far the program may raise it' }),
+  soft: option(AMOUNT, { description: 'The limit that is enforced' }),
+  hard: option(AMOUNT, { description: 'How far the program may raise the soft limit' }),
 });
 const ULIMIT: ValueType<number | Ulimit, Ulimit> = {
   schema: { anyOf: [AMOUNT.schema, PAIR.schema] },

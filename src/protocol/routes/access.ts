@@ -6,7 +6,7 @@ export const accessRoutes = {
     method: 'POST',
     path: '/v1/recovery-key',
     summary:
-      'Set a new recovery key, for which backups encrypt the CA. The cluster gets only its public half',
+      'Set a new recovery key. Backups will encrypt the CA for this key. The cluster only receives the public half of the key',
   },
   createLogin: {
     method: 'POST',
@@ -15,7 +15,7 @@ export const accessRoutes = {
     role: 'read',
     scoped: 'allow',
     summary:
-      "Exchange the request's token for a credential that expires after a day, for the dashboard. It is sent as `authorization: Login CREDENTIAL`",
+      "Exchange the request's token for a dashboard credential that expires after a day. Send the credential as `authorization: Login CREDENTIAL`",
   },
   deleteLogin: {
     method: 'DELETE',
@@ -54,7 +54,7 @@ export const accessRoutes = {
     role: 'certificate',
     scoped: 'filter',
     summary:
-      'A worker behind a proxy claims its node with a secret in place of a certificate. It then sends `authorization: Node NODE SECRET`',
+      'Claim a node with a secret instead of a certificate, for a worker behind a proxy. The worker then sends `authorization: Node NODE SECRET`',
   },
   recordCertificate: {
     method: 'POST',
@@ -69,7 +69,7 @@ export const accessRoutes = {
     method: 'POST',
     path: '/v1/ca',
     summary:
-      'Create a new CA, which signs from now on. Earlier ones stay trusted until they are removed',
+      'Create a new CA, which will sign all certificates from now on. Earlier CAs stay trusted until they are removed',
   },
   pruneCa: {
     ...ADMIN,
@@ -87,7 +87,7 @@ export const accessRoutes = {
     ...ADMIN,
     method: 'POST',
     path: '/v1/tokens',
-    summary: 'Make a token. Only this response has its secret text',
+    summary: "Create a token. The token's secret text appears only in this response",
   },
   createAgentToken: {
     method: 'POST',
@@ -96,13 +96,13 @@ export const accessRoutes = {
     role: 'manager',
     scoped: 'deny',
     summary:
-      'An agent replaces its own admin token, which lasts as long as its manager is a member',
+      "An agent replaces its own admin token. That token is valid for as long as the agent's manager is a member of the cluster",
   },
   revokeToken: {
     ...ADMIN,
     method: 'DELETE',
     path: '/v1/tokens/:id',
     summary:
-      'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
+      'Revoke a token, and end its logins and open streams. Schedules that were saved with the token keep running, and the response lists them',
   },
 } as const satisfies Record<string, Route>;

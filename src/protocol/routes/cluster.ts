@@ -38,7 +38,7 @@ export const clusterRoutes = {
     ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/promote',
-    summary: 'Make a learner a follower, which votes',
+    summary: 'Turn a learner into a follower, so that it votes',
   },
   demoteManager: {
     ...ADMIN,
@@ -68,12 +68,13 @@ export const clusterRoutes = {
     method: 'POST',
     path: '/v1/verifications',
     summary:
-      'Let all managers hash their state at one revision, and compare. Responds at once: poll the verification until it is `done`',
+      'Make all managers hash their state at the same revision, and compare the hashes. The response comes at once, so poll the verification until it is `done`',
   },
   getVerification: {
     ...CLUSTER_READ,
     path: '/v1/verifications/:id',
-    summary: 'The digests of a verification so far, and their outcome. Its id is its revision',
+    summary:
+      'The digests that a verification has collected so far, and their outcome. The id of a verification is the revision that it compares',
   },
   getSettings: {
     ...CLUSTER_READ,
@@ -84,14 +85,14 @@ export const clusterRoutes = {
     ...ADMIN,
     method: 'POST',
     path: '/v1/settings',
-    summary: 'Change the settings of the cluster. A lower limit deletes nothing',
+    summary: 'Change the settings of the cluster. Lowering a limit does not delete anything',
   },
   finishUpgrade: {
     ...ADMIN,
     method: 'POST',
     path: '/v1/upgrade/finish',
     summary:
-      'Let the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards',
+      'Activate the newest cluster version that all managers support. After this, you cannot go back to the previous release',
   },
   getCluster: {
     method: 'GET',
@@ -108,13 +109,13 @@ export const clusterRoutes = {
     role: 'read',
     scoped: 'filter',
     summary:
-      'The problems that need a person, as this manager sees them. The leader knows the most',
+      'The problems that need attention, as this manager sees them. The leader has the most complete list',
   },
   getOverview: {
     ...LEADER_READ,
     path: '/v1/overview',
     summary:
-      'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hour. Up to a second old',
+      'The data for the first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hour. The data can be up to a second old',
   },
   getThroughput: {
     ...LEADER_READ,
@@ -135,7 +136,7 @@ export const clusterRoutes = {
     role: 'metrics',
     scoped: 'deny',
     summary:
-      'The targets for http_sd_configs of Prometheus. 503 while there is no leader, so that Prometheus keeps its targets',
+      'The targets for http_sd_configs of Prometheus. Responds with 503 while there is no leader, so that Prometheus keeps the targets that it has',
   },
   getBackup: {
     method: 'GET',
@@ -144,6 +145,7 @@ export const clusterRoutes = {
     role: 'admin',
     scoped: 'deny',
     stream: true,
-    summary: 'A backup of the cluster as one compressed file with checksums. Any manager has it',
+    summary:
+      'Download a backup of the cluster as one compressed file with checksums. Any manager can serve the backup',
   },
 } as const satisfies Record<string, Route>;

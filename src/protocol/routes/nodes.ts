@@ -67,7 +67,7 @@ export const nodeRoutes = {
     method: 'GET',
     path: '/v1/nodes/:id/results',
     summary:
-      'A worker reads the results of the dependencies of one of its attempts, or of its `children` with this name, a page at a time. `failedChildren` is the index of children in its history, and selects those that have not succeeded',
+      "A worker reads the results of an attempt's dependencies, a page at a time. With `children`, it reads the results of the children with that name instead. `failedChildren` is the index of a set of children in the task's history, and selects the children that have not succeeded",
   },
   readHistory: {
     ...WORKER,

@@ -21,7 +21,8 @@ export const queueRoutes = {
   getQueue: {
     ...LEADER_READ,
     path: '/v1/queues/:id',
-    summary: 'The settings and counts of a queue. Every name is a queue, even an unused one',
+    summary:
+      'The settings and counts of a queue. You can ask for any name, even if no task has used that queue yet',
   },
   getQueueHistory: {
     ...LEADER_READ,
@@ -37,7 +38,8 @@ export const queueRoutes = {
     ...OPERATE,
     method: 'POST',
     path: '/v1/queues/:id',
-    summary: 'Replace the settings of a queue. Omitted ones get their defaults; a pause stays',
+    summary:
+      'Replace the settings of a queue. Omitted settings get their defaults, and a paused queue stays paused',
   },
   updateQueue: {
     ...OPERATE,
@@ -49,6 +51,7 @@ export const queueRoutes = {
     ...OPERATE,
     method: 'POST',
     path: '/v1/queues/:id/reset',
-    summary: 'Remove the settings of a queue. Its tasks and its pause stay',
+    summary:
+      'Remove the settings of a queue. The tasks of the queue are kept, and a paused queue stays paused',
   },
 } as const satisfies Record<string, Route>;

@@ -21,7 +21,7 @@ export const scheduleRoutes = {
     ...SUBMIT,
     method: 'DELETE',
     path: '/v1/schedules/:id',
-    summary: 'Remove a schedule. Its tasks continue',
+    summary: 'Remove a schedule. Tasks that the schedule has already submitted will continue',
   },
   pauseSchedule: {
     ...SUBMIT,

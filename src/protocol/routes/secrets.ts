@@ -4,13 +4,15 @@ export const secretRoutes = {
   listSecrets: {
     ...READ,
     path: '/v1/secrets',
-    summary: 'The secrets of applications with their version numbers, sorted by id. No values',
+    summary:
+      'List the secrets of applications with their version numbers, sorted by id. The response contains no values',
   },
   setSecrets: {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/secrets',
-    summary: 'Set secrets of an application, all or none. It restarts nothing. Idempotent',
+    summary:
+      'Set secrets of an application. Either all of them are set or none. Nothing is restarted. Idempotent',
   },
   revertSecret: {
     ...EXECUTE,

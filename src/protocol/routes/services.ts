@@ -9,7 +9,7 @@ export const serviceRoutes = {
     method: 'POST',
     path: '/v1/apply',
     summary:
-      'Create or change services, queues and schedules together. Services need the role execute, and queues operate. Idempotent',
+      'Create or change services, queues and schedules together. Services need the role execute, and queues need the role operate. Idempotent',
   },
   listServices: {
     ...READ,
@@ -49,7 +49,8 @@ export const serviceRoutes = {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/services/:id/exec',
-    summary: 'Prepare a command in an instance. It starts with the first call that continues it',
+    summary:
+      'Prepare a command to run in an instance. The command starts with the first call to continueExec',
   },
   continueExec: {
     ...EXECUTE,
@@ -65,7 +66,7 @@ export const serviceRoutes = {
     role: 'manager',
     scoped: 'deny',
     summary:
-      "A manager passes a request about a command to the one that has the worker's connection",
+      'A manager forwards a request about a command to the manager that the worker is connected to',
   },
   listEndpoints: {
     ...DISCOVERY,

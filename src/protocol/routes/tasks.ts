@@ -12,7 +12,8 @@ export const taskRoutes = {
     method: 'POST',
     path: '/v1/tasks',
     admission: 'submit',
-    summary: 'Submit one task; responds after the commit, or with `wait` after the end',
+    summary:
+      'Submit one task. The response comes when the task is committed, or with `wait`, when the task has ended',
   },
   submitTasks: {
     ...SUBMIT,
@@ -25,12 +26,12 @@ export const taskRoutes = {
     ...READ,
     path: '/v1/tasks',
     summary:
-      'List jobs, or the tasks of another `kind`: unfinished ones in the order of submission, then finished ones, newest first; `order` is for both. A page has what was found within some milliseconds, at most limit; the last one has no cursor',
+      'List jobs, or the tasks of another `kind`. Unfinished tasks come first, in the order of submission, followed by finished tasks, newest first. `order` applies to both parts. A page contains the tasks that were found within a few milliseconds, up to the limit. The last page has no cursor',
   },
   getTask: {
     ...READ,
     path: '/v1/tasks/:id',
-    summary: 'One task; `wait` holds the response until it is finished',
+    summary: 'Get one task. With `wait`, the response is held until the task is finished',
   },
   pollWaits: {
     ...LEADER_READ,
@@ -38,7 +39,7 @@ export const taskRoutes = {
     path: '/v1/waits',
     readOnly: true,
     summary:
-      'Wait for many tasks with one request. Adds waits to a set and removes others; with `wait`, it then holds the response until some are ready',
+      'Wait for many tasks with one request. The request adds waits to a set and removes other waits. With `wait`, the response is then held until some of the waits are ready',
   },
   getLog: {
     ...READ,
@@ -58,28 +59,28 @@ export const taskRoutes = {
     method: 'POST',
     path: '/v1/tasks/:id/retry',
     summary:
-      'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once. A workflow or array reruns only what did not succeed',
+      'Run a failed or cancelled task again, with all of its attempts restored. If the task is waiting between two attempts, the next attempt starts at once. For a workflow or array, only the tasks that did not succeed run again',
   },
   cancelTasks: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/cancel',
     summary:
-      'Cancel the unfinished tasks that match, each before those for which it waits. Later submits are left alone. Repeat the request with `cursor` until that is null, also after a failover',
+      'Cancel the unfinished tasks that match. Each task is cancelled before the tasks that it waits for, and tasks that are submitted later are not affected. Repeat the request with `cursor` until the cursor is null, even after a failover',
   },
   retryTasks: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/retry',
     summary:
-      'Retry the failed and cancelled tasks that match, each once, in the order of their submits. Repeat the request with `cursor` until that is null, also after a failover',
+      'Retry the failed and cancelled tasks that match. Each task is retried once, in the order of submission. Repeat the request with `cursor` until the cursor is null, even after a failover',
   },
   signalTask: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/signal',
     summary:
-      'Send a signal to an unfinished handler task. It is kept if it comes early, and each wait takes the oldest unused one of its name',
+      'Send a signal to an unfinished handler task. A signal that arrives early is kept, and each wait takes the oldest unused signal with the name that it waits for',
   },
   wakeTask: {
     ...SUBMIT,
@@ -91,7 +92,7 @@ export const taskRoutes = {
     ...READ,
     path: '/v1/tasks/:id/checkpoints',
     summary:
-      'The steps and waits of a handler task, oldest first, then its values and unused signals. The last page comes first',
+      'The steps and waits of a handler task, oldest first, followed by its stored values and unused signals. The pages are returned in reverse order, beginning with the last page',
   },
   updateTask: {
     ...SUBMIT,
@@ -121,6 +122,6 @@ export const taskRoutes = {
     ...READ,
     path: '/v1/failures',
     summary:
-      'Failed jobs grouped by their error, without those that only failed because of another. Pages go back in time, and the search for one ends after some milliseconds, so groups must be summed by fingerprint over all pages',
+      'Failed jobs, grouped by their error. Jobs that only failed because another job failed are left out. The pages go back in time, and the search for each page ends after a few milliseconds, so you must add up the groups by fingerprint over all pages',
   },
 } as const satisfies Record<string, Route>;

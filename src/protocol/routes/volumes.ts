@@ -13,7 +13,7 @@ export const volumeRoutes = {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/volumes/:id/move',
-    summary: 'Use the copy of a volume that a node has. It copies no data. Idempotent',
+    summary: 'Switch a volume to the copy that a node already has. No data is copied. Idempotent',
   },
   deleteVolume: {
     ...EXECUTE,

@@ -7,7 +7,7 @@ export const workflowRoutes = {
     path: '/v1/workflows',
     admission: 'submit',
     summary:
-      'Submit a graph of tasks, whole or not at all. The routes of tasks cancel, retry, explain and delete it by its id',
+      'Submit a graph of tasks. Either all tasks are stored or none. To cancel, retry, explain or delete the workflow, pass its id to the routes for tasks',
   },
   listWorkflows: {
     ...READ,
@@ -24,7 +24,7 @@ export const workflowRoutes = {
     ...READ,
     path: '/v1/workflows/:id/graph',
     summary:
-      'A workflow as at most 60 stages with edges, counts and times. Beyond 500 tasks it may be up to 1 ms old for each task',
+      'A workflow summarized as at most 60 stages, with edges, counts and times. For a workflow of more than 500 tasks, the summary may be out of date by up to 1 ms per task',
   },
   listWorkflowTasks: {
     ...READ,

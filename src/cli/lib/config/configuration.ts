@@ -60,7 +60,7 @@ export const addServiceOptions = (command: Command): Command =>
         .choices(['debug', 'info', 'warn', 'error'])
         .default('info'),
     )
-    .option('--json', 'events on stdout as JSON lines')
+    .option('--json', 'print events to stdout as JSON lines')
     .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp());
 
 /** The file that is read if it exists and --config is not given. */
@@ -86,7 +86,7 @@ export function configurable<Flags extends ServiceFlags>(
     .addOption(
       new Option(
         '--config <file>',
-        `settings in YAML (default: ${defaultFile(command)}, if it exists)`,
+        `a YAML file with settings (default: ${defaultFile(command)}, if it exists)`,
       ).env('QUORATE_CONFIG'),
     )
     .addHelpText(

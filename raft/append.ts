@@ -8,7 +8,10 @@ import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
 import type { Leader, RaftState } from './state.js';
 
-/** Appends an entry (paper section 5.3). The next drain writes and replicates it. */
+/**
+ * Appends an entry to the leader's log (paper section 5.3). The next drain will write the entry to
+ * disk and replicate it.
+ */
 export function appendAsLeader(
   state: RaftState,
   leader: Leader,
@@ -34,7 +37,9 @@ export function appendConfiguration(
   settleLeaderReads(state, leader);
 }
 
-/** Tracks the proposed entries from `first` on, so that their outcome is reported. */
+/**
+ * Remembers the proposed entries from index `first` on, so that the core can report their outcome.
+ */
 export function trackProposed(state: RaftState, first: Entry['index']): void {
   const { last } = state.log;
   const range = state.proposed[state.proposed.length - 1];

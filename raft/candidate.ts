@@ -9,7 +9,7 @@ import { ignored, OK } from './outcome.js';
 import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
 import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
-/** Why this server may not campaign, or null if it may. */
+/** Returns the reason why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {
   if (state.role.name === 'leader') return 'it is already the leader';
   if (state.removedAt !== 0) return 'it was removed from the cluster';
@@ -64,8 +64,8 @@ export function onVoteResponse(state: RaftState, message: VoteResponse): StepRes
 }
 
 /**
- * Becomes leader with the votes of a majority (paper section 5.2), but not before its own term and
- * vote are durable (R3, trap A0).
+ * Makes this server the leader once it has the votes of a majority (paper section 5.2). The server
+ * must not become leader before its own term and vote are durable (R3, trap A0).
  */
 export function countVotes(state: RaftState): StepResult {
   const votes = getVotes(state.role);
@@ -83,7 +83,7 @@ function countPreVotes(state: RaftState): StepResult {
   return OK;
 }
 
-/** Starts the election proper, after the pre-vote. */
+/** Starts the real election, which follows a successful pre-vote. */
 function startElection(state: RaftState): void {
   becomeCandidate(state);
   requestVotes(state, false);
@@ -100,16 +100,19 @@ export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult 
   return OK;
 }
 
-/** Campaigns on request of the leader (thesis 3.10). A recent leader does not prevent the votes. */
+/**
+ * Starts an election because the leader has asked for it (thesis 3.10). The other servers will vote
+ * in this election even if they have recently heard from a leader.
+ */
 function startTransferElection(state: RaftState): void {
   becomeSuccessor(state);
   requestVotes(state, true);
 }
 
 /**
- * The requests wait until the server's own term and vote are durable. Otherwise a candidate that
- * crashes and returns with a shorter log in the same term could count votes that were given to its
- * longer log.
+ * Asks the other voters for their votes. The requests are held back until this server's own term
+ * and vote are durable. Otherwise a candidate could crash, return with a shorter log in the same
+ * term, and count votes that were given to its longer log.
  */
 function requestVotes(state: RaftState, transfer: boolean): void {
   const { log } = state;

@@ -19,13 +19,15 @@ import { isTarget } from './shape.js';
 import { onTransferLeadership } from './transfer.js';
 
 /**
- * Starts a change of the membership (paper section 6, thesis chapter 4):
+ * Starts a change of the membership (paper section 6, thesis chapter 4). The cluster goes through
+ * these steps:
  *
  *     now  ->  (waiting: new voters are learners until they have caught up)  ->  joint  ->  new
  *
- * Each step is a configuration entry, in effect when appended. The leader appends the next one when
- * the one before is committed. The configuration contains the remaining steps, so that a new leader
- * can continue (trap A37). A change that keeps the voters needs no joint configuration.
+ * Each step is a configuration entry, which takes effect as soon as it is appended. The leader
+ * appends the next configuration when the previous configuration is committed. Each configuration
+ * also describes the remaining steps, so that a new leader can continue the change (trap A37). If a
+ * change keeps the same voters, it needs no joint configuration.
  */
 export function changeMembership(state: RaftState, target: TargetMembership): StepResult {
   const { role, commit, options, log } = state;
@@ -73,15 +75,17 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
 }
 
 /**
- * Appends the next configuration of a change when its time has come. Called when the commit index
- * advances, and with each tick. During a transfer of leadership it does nothing, and the next
- * leader continues. May start a transfer itself.
+ * Appends the next configuration of a membership change, if the change is ready for that step. This
+ * is called whenever the commit index advances, and on each tick. While leadership is being
+ * transferred, it does nothing, and the next leader will continue the change. This function may
+ * itself start a transfer.
  */
 export function advanceChange(state: RaftState, leader: Leader): void {
   if (!leader.changing || state.commit < leader.first) return;
   const { index, configuration } = newestConfiguration(state);
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
-  // The joint configuration is committed by both majorities, so it may be left now (trap A38).
+  // Both majorities have committed the joint configuration, so the cluster may now move on to the
+  // new configuration (trap A38).
   if (configuration.outgoing !== null) {
     // A leader that is no voter in the new configuration transfers leadership first, so that it
     // never holds an uncommitted configuration that excludes itself (trap A41).
@@ -100,15 +104,15 @@ function allCaughtUp(state: RaftState, leader: Leader, voters: readonly number[]
   return true;
 }
 
-/** Called with each tick. */
+/** Advances the catch-up rounds of learners that will become voters. Called on each tick. */
 export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
   if (!leader.changing) return;
   for (const peer of leader.peers) advanceCatchUpRound(state, peer);
 }
 
 /**
- * Runs once the newest configuration is committed. Drops the peers that it has removed, except
- * those that can still learn of their removal from the log.
+ * Runs once the newest configuration is committed. The leader stops tracking the peers that this
+ * configuration has removed, except for peers that can still learn of their removal from the log.
  */
 function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
@@ -125,8 +129,8 @@ function finishChange(state: RaftState, leader: Leader): void {
 }
 
 /**
- * Whether a removed server can still learn from the log that it was removed. Any other removed
- * server has to ask (removal.ts).
+ * Returns whether a removed server can still learn from the log that it was removed. A server that
+ * cannot will have to ask the members (removal.ts).
  */
 function isLearningOfRemoval(state: RaftState, peer: FollowerProgress): boolean {
   const known = configurationAt(state, peer.match);

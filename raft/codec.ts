@@ -4,19 +4,21 @@ import { unreachable } from './invariant.js';
 import { type Message, MESSAGE_TYPES } from './message.js';
 
 /**
- * The encoding of entries and messages for disk and wire. All values are big-endian. A number `n`
- * has 8 bytes and is at most 2^53 - 1.
+ * This file encodes entries and messages for the disk and the network. All values are big-endian. A
+ * number of type `n` takes 8 bytes and is at most 2^53 - 1.
  *
  *     entry          version u8 | kind u8 | index n | term n | length u32 | data
- *     message version u8 | type u8 | from u32 | to u32 | term n | fields of the type, in the order
- *       of message.ts
- *     configuration flags u8 | voters | outgoing (flag 1) | learners | next voters,
- *       next learners (flag 2) | book, length u32 (flag 4)
- *                    each list: count u16, ids u32. An older reader rejects flags that it does not
- *                      know.
+ *     message        version u8 | type u8 | from u32 | to u32 | term n |
+ *                    the fields of that type, in the order of message.ts
+ *     configuration  flags u8 | voters | outgoing (flag 1) | learners |
+ *                    next voters, next learners (flag 2) | book, length u32 (flag 4)
  *
- * Booleans are one byte, 0 or 1. There is no checksum, because storage and transport
- * have their own. Decoding throws a DecodeError, or returns exactly what was encoded.
+ * Each list in a configuration is a count (u16) followed by the ids (u32). An older reader will
+ * reject a configuration with flags that it does not know.
+ *
+ * A boolean is one byte, 0 or 1. The encoding has no checksum, because the storage and the
+ * transport add their own checksums. Decoding either returns exactly what was encoded, or throws a
+ * DecodeError.
  */
 export const CODEC_VERSION = 2;
 
@@ -41,7 +43,10 @@ const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const MAX_HIGH_BITS = 0x1fffff;
 const TWO_32 = 0x1_0000_0000;
-/** PERF: smaller data is copied next to its header: writev is slow with many small chunks. */
+/**
+ * PERF: data below this size is copied next to its header, because writev is slow when it gets many
+ * small chunks.
+ */
 const MAX_COPY_BYTES = 1024;
 /** The approximate limit of a chunk of copied data. */
 const COPY_CHUNK_BYTES = 256 * 1024;
@@ -54,14 +59,17 @@ export function encodeEntry(entry: Entry): Uint8Array {
 
 export const encodedEntryBytes = ({ data }: Entry): number => ENTRY_HEADER_BYTES + data.length;
 
-/** Encodes into `out` at offset `offset`, which must have enough space. */
+/** Encodes an entry into `out` at `offset`. The buffer must have enough space for the entry. */
 export function encodeEntryInto(entry: Entry, out: Uint8Array, offset: number): void {
   const writer = new Writer(out, offset);
   writer.entryHeader(entry);
   writer.bytes(entry.data);
 }
 
-/** Decodes one entry. Its data aliases `bytes`, which must not be reused (trap A51). */
+/**
+ * Decodes one entry. The entry's data shares its memory with `bytes`, so the caller must not reuse
+ * that buffer (trap A51).
+ */
 export function decodeEntry(bytes: Uint8Array): Entry {
   const reader = new Reader(bytes);
   const entry = reader.entry();
@@ -75,7 +83,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
   return writer.out;
 }
 
-/** Does not validate the configuration; see validateConfiguration. */
+/** Decodes a configuration without validating it. Use validateConfiguration for that. */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   const reader = new Reader(bytes);
   const configuration = reader.configuration();
@@ -83,7 +91,10 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
   return configuration;
 }
 
-/** Returns chunks for one writev. Large data is not copied, so it must not change. */
+/**
+ * Encodes a message as the chunks for one call of writev. Large data is not copied into the chunks,
+ * so the caller must not change that data afterwards.
+ */
 export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
@@ -286,7 +297,7 @@ function configurationBytes({ voters, outgoing, learners, next, book }: Configur
 
 const listBytes = (list: readonly ServerId[]): number => 2 + 4 * list.length;
 
-/** The kind of an encoded entry, without decoding it; null if it is not an entry. */
+/** Returns the kind of an encoded entry without decoding it, or null if the bytes are no entry. */
 export const entryKind = (bytes: Uint8Array): EntryKind | null =>
   bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null;
 
@@ -441,7 +452,7 @@ class Writer {
   }
 }
 
-/** Reads a buffer. Throws a DecodeError at its end. */
+/** Reads values from a buffer. Reading past the end of the buffer throws a DecodeError. */
 class Reader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;

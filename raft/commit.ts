@@ -47,8 +47,9 @@ function setCommit(state: RaftState, index: LogIndex): void {
 }
 
 /**
- * Whether a leader may apply entries that its own disk is still writing. They stay in memory until
- * they are durable, so this is allowed only while the tail is within its size limit.
+ * Returns whether a leader may apply entries that its own disk is still writing. Such entries stay
+ * in memory until they are durable, so applying them is allowed only while the in-memory tail of
+ * the log is within its size limit.
  */
 const mayApplyBeforeDurable = ({ options, role, log }: RaftState): boolean =>
   options.applyBeforeDurable &&
@@ -56,8 +57,9 @@ const mayApplyBeforeDurable = ({ options, role, log }: RaftState): boolean =>
   log.bytes <= options.maxTailBytes + options.maxUncommittedBytes;
 
 /**
- * Gives the shell the next committed entries to apply: up to maxApplyBytes, but at least one. By
- * default they must be durable here, so that the stored state is never ahead of the log (trap A13).
+ * Gives the shell the next committed entries to apply: up to maxApplyBytes, but at least one entry.
+ * By default the entries must already be durable on this server, so that the stored state is never
+ * ahead of the log (trap A13).
  */
 export function deliverCommitted(state: RaftState, effects: Effects): void {
   if (state.installing !== null) return;
@@ -98,7 +100,10 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
     state.proposed.shift();
 }
 
-/** Receives fetched entries to apply. They must exist: they are committed and not applied. */
+/**
+ * Receives entries that were fetched from storage in order to be applied. Storage must still have
+ * these entries, because they are committed but not yet applied.
+ */
 export function onApplyFetched(state: RaftState, entries: readonly Entry[]): StepResult {
   state.applyFetch = 0;
   const head = entries[0];
@@ -123,7 +128,10 @@ export function onApplied(state: RaftState, index: LogIndex): StepResult {
   return OK;
 }
 
-/** The last durable index of a voter, including the leader itself (R2, trap A4). */
+/**
+ * Returns the last index that is durable on a voter. The leader's own log, too, counts only as far
+ * as it is durable (R2, trap A4).
+ */
 export function getMatchIndex(state: RaftState, server: ServerId): LogIndex {
   if (server === state.id) return state.writes.durableIndex;
   return state.role.name === 'leader'

@@ -3,8 +3,8 @@ import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
 /**
- * One write. Write requests must become durable in order of `seq`; several may share one synced
- * batch.
+ * Asks the shell to write to disk. Write requests must become durable in the order of `seq`. The
+ * shell may combine several requests in one synced batch.
  */
 export interface WriteRequest {
   readonly seq: WriteSeq;
@@ -13,10 +13,10 @@ export interface WriteRequest {
   readonly truncateFrom: LogIndex | null;
   readonly entries: readonly Entry[];
   /**
-   * Makes this staged snapshot the live state and deletes the log up to and including
-   * snapshot.index. If the rest of the log does not match, `truncateFrom` is snapshot.index + 1.
-   * The parts of a write request apply in this sequence: hardState, snapshot, truncateFrom,
-   * entries.
+   * If this is set, the shell makes this staged snapshot the live state, and deletes the log up to
+   * and including snapshot.index. If the rest of the log does not match the snapshot,
+   * `truncateFrom` is snapshot.index + 1. The shell must apply the parts of a write request in this
+   * order: hardState, snapshot, truncateFrom, entries.
    */
   readonly snapshot: SnapshotMeta | null;
 }
@@ -30,8 +30,8 @@ export interface FetchRequest {
 }
 
 /**
- * A granted read may be served once `index` is applied. If it is not granted, there was no known
- * leader, and the caller must ask again.
+ * The answer to a request for a read. If the read is granted, the shell may serve it once `index`
+ * is applied. If the read is not granted, no leader was known, and the caller must ask again.
  */
 export interface ReadGrant {
   readonly context: number;
@@ -40,9 +40,12 @@ export interface ReadGrant {
 }
 
 /**
- * A proposal whose outcome this core will not report. leadershipLost: unknown, because a later
- * leader may still commit it, and it may then appear in `apply`.
- * superseded: another entry has its index, so it will never be committed.
+ * A proposal whose outcome this core will not report. There are two possible reasons:
+ *
+ * - leadershipLost: The outcome is unknown. A later leader may still commit the entry, which may
+ *   then appear in `apply`.
+ * - superseded: Another entry has taken the proposal's index, so the proposal will never be
+ *   committed.
  */
 export interface RejectedProposal {
   readonly index: LogIndex;
@@ -60,14 +63,19 @@ export interface SendSnapshotRequest {
 }
 
 /**
- * What the shell must do after a `drain`. The caller owns and reuses the object; `drain` clears it
- * first. Hand `writes` to the storage first. The messages in `send` need not wait for them: those
- * that must are held back by the core.
+ * The work that the shell must do after a `drain`. The caller owns this object and reuses it, and
+ * `drain` clears it before filling it.
+ *
+ * The shell should hand `writes` to the storage first. It can then send the messages in `send`
+ * without waiting for those writes, because the core holds back every message that has to wait.
  */
 export interface Effects {
   readonly writes: WriteRequest[];
   readonly send: Message[];
-  /** Committed entries, in order (see `applyBeforeDurable`). Apply them, then report `applied`. */
+  /**
+   * Committed entries, in log order (see `applyBeforeDurable`). The shell applies them, and then
+   * sends an `applied` event.
+   */
   readonly apply: Entry[];
   readonly reads: ReadGrant[];
   readonly fetch: FetchRequest[];

@@ -3,13 +3,14 @@ import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
 /**
- * The inputs of the core. Time is counted in ticks, whose length the shell chooses. It must never
- * send a burst of them (trap A50).
+ * The inputs of the core. The core counts time in ticks, and the shell chooses how long a tick is.
+ * The shell must never send a burst of ticks (trap A50).
  */
 export type RaftEvent =
   /**
-   * `stalled`: more time passed than ticks were sent (trap A50).
-   * `graceTicks`: how much longer a follower waits for its leader, and a leader for a quorum.
+   * One tick has passed. `stalled` means that more time has passed than the shell has sent ticks
+   * for (trap A50). `graceTicks` extends the time that a follower waits for its leader, and the
+   * time that a leader waits for a quorum.
    */
   | { readonly type: 'tick'; readonly stalled?: boolean; readonly graceTicks?: number }
   | { readonly type: 'message'; readonly message: Message }
@@ -28,13 +29,13 @@ export type RaftEvent =
   | { readonly type: 'read'; readonly context: number }
   | { readonly type: 'campaign' }
   /**
-   * Hands leadership over (thesis 3.10); NO_SERVER picks the voter with the longest log. Ends after
-   * an election timeout at the latest.
+   * Hands leadership to another server (thesis 3.10). If `to` is NO_SERVER, the core picks the
+   * voter with the longest log. The transfer ends after one election timeout at the latest.
    */
   | { readonly type: 'transferLeadership'; readonly to: ServerId }
-  /** All writes up to `seq` are durable. Idempotent. */
+  /** All writes up to `seq` are durable. It does no harm to send this event twice. */
   | { readonly type: 'persisted'; readonly seq: WriteSeq }
-  /** A write or sync failed. The core halts for good (R4). */
+  /** A write or a sync has failed. The core will halt permanently (R4). */
   | { readonly type: 'writeFailed' }
   | { readonly type: 'applied'; readonly index: LogIndex }
   /** The response to a FetchRequest. `entries` is empty if they have been compacted. */
@@ -43,13 +44,15 @@ export type RaftEvent =
   | { readonly type: 'compacted'; readonly meta: SnapshotMeta }
   | { readonly type: 'snapshotSent'; readonly to: ServerId; readonly ok: boolean }
   /**
-   * A peer's process seems to have ended. If it is the leader, this server forgets it, and so grants
-   * pre-votes without waiting for the election timeout. A wrong report is safe.
+   * A peer's process seems to have ended. If that peer is the leader, this server forgets its
+   * leader, and will therefore grant pre-votes without waiting for the election timeout. It is safe
+   * to report this by mistake.
    */
   | { readonly type: 'down'; readonly server: ServerId }
   /**
-   * More bytes of a long message from a peer have arrived. If the peer is the leader, they count
-   * like the heartbeats that wait behind that message. A wrong report only delays an election.
+   * More bytes of a long message from a peer have arrived. If that peer is the leader, the bytes
+   * count as a heartbeat, because the real heartbeats are stuck behind the long message. Reporting
+   * this by mistake only delays an election.
    */
   | { readonly type: 'receiving'; readonly server: ServerId }
   /** The transport lost its connection to a peer, so messages may be lost. */
@@ -65,8 +68,11 @@ export type MembershipErrorReason =
   | 'unchanged';
 
 /**
- * transferInProgress: to another server. cannotLead: the named server cannot lead. noSuccessor: no
- * other voter keeps up with the leader.
+ * The reasons why a transfer of leadership is rejected:
+ *
+ * - transferInProgress: Leadership is already being transferred to another server.
+ * - cannotLead: The named server cannot lead.
+ * - noSuccessor: No other voter is keeping up with the leader.
  */
 export type TransferErrorReason = 'transferInProgress' | 'cannotLead' | 'noSuccessor';
 
@@ -74,8 +80,9 @@ export type TransferErrorReason = 'transferInProgress' | 'cannotLead' | 'noSucce
 export type StepResult =
   | { readonly code: 'ok' }
   /**
-   * n commands got the indexes first .. first + n - 1 in `term`; a membership change got
-   * the index `first`. `apply` or `rejected` later tells whether they were committed.
+   * The proposal was appended in `term`. If it had n commands, they got the indexes first .. first
+   * + n - 1. A membership change got the index `first`. The effects `apply` or `rejected` will
+   * later tell whether the entries were committed.
    */
   | { readonly code: 'proposed'; readonly first: LogIndex; readonly term: Term }
   | { readonly code: 'ignored'; readonly reason: string }

@@ -33,7 +33,7 @@ import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repa
 import { becomeFollower, restartTimer } from './roles.js';
 import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
-/** Paper figure 2, AppendEntries. The caller has already adopted the term. */
+/** Handles AppendEntries (paper figure 2). The caller has already adopted the message's term. */
 export function onAppendRequest(state: RaftState, message: AppendRequest): StepResult {
   const { log } = state;
   const { prevIndex, prevTerm, entries } = message;
@@ -72,8 +72,8 @@ function appendFromLeader(
   for (const entry of entries) {
     if (entry.index <= log.last) {
       if (log.termAt(entry.index) === entry.term) continue;
-      // Only a conflict truncates (paper figure 2, AppendEntries, rule 3). An old message with
-      // fewer entries does not (trap A25).
+      // The log is truncated only at a conflict (paper figure 2, AppendEntries, rule 3). An old
+      // message that has fewer entries than the log must not truncate it (trap A25).
       log.truncate(entry.index);
       truncateConfigurations(state, entry.index);
       writeTruncation(state.writes, entry.index);
@@ -87,7 +87,7 @@ function appendFromLeader(
   acknowledge(state, leader, last);
 }
 
-/** Why the entries cannot be accepted, or null. */
+/** Returns the reason why the entries cannot be accepted, or null if they are valid. */
 function validateEntries(entries: readonly Entry[]): string | null {
   for (const entry of entries) {
     if (entry.kind !== 'configuration') continue;
@@ -158,7 +158,10 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   return OK;
 }
 
-/** Keeps both ends from timing out while a long message from the leader arrives. */
+/**
+ * Keeps the follower and the leader from timing out while a long message from the leader is still
+ * arriving.
+ */
 export function onReceiving(state: RaftState, server: ServerId): StepResult {
   const { role, id, term } = state;
   if (role.name !== 'follower' || role.leader !== server) return ignored('it is not the leader');
@@ -173,7 +176,10 @@ export function onReceiving(state: RaftState, server: ServerId): StepResult {
   return OK;
 }
 
-/** Forgets the leader, so that this server grants pre-votes. A wrong report alone does no harm. */
+/**
+ * Forgets a leader that seems to be down, so that this server will grant pre-votes. A mistaken
+ * report does no harm by itself.
+ */
 export function onDown(state: RaftState, server: ServerId): StepResult {
   const { role } = state;
   if (role.name !== 'follower' || role.leader !== server) return ignored('it is not the leader');
@@ -182,8 +188,8 @@ export function onDown(state: RaftState, server: ServerId): StepResult {
 }
 
 /**
- * Whether the log contains the entry that the heartbeat names as committed. A stale copy of a disk
- * may lack that entry, or hold one that the leader has since replaced.
+ * Returns whether the log contains the entry that the heartbeat names as committed. A stale copy of
+ * a disk may lack that entry, or may hold another entry there that the leader has since replaced.
  */
 function hasCommittedEntry(
   { log, commit: committed }: RaftState,
@@ -195,7 +201,10 @@ function hasCommittedEntry(
   );
 }
 
-/** Paper figure 13. The shell has staged the whole state durably; the write makes it live. */
+/**
+ * Handles InstallSnapshot (paper figure 13). The shell has already staged the whole state durably,
+ * and the write that is requested here makes that state live.
+ */
 export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): StepResult {
   const { log } = state;
   const { snapshot } = message;
@@ -244,7 +253,10 @@ function rejectCovered(state: RaftState): void {
   state.proposed = [];
 }
 
-/** Follows the sender as leader of the current term. Returns null, or why it is not accepted. */
+/**
+ * Accepts the sender as the leader of the current term. Returns null on success, or else the reason
+ * why the sender is not accepted.
+ */
 function acceptLeader(state: RaftState, from: ServerId): string | null {
   const { role } = state;
   if (role.name === 'leader')

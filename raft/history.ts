@@ -6,14 +6,15 @@ import { validateConfiguration, isVoter, members, sameConfiguration } from './me
 import type { RaftState } from './state.js';
 
 /**
- * The configuration in effect: the newest in the log, committed or not (paper section 6, R6; traps
- * A35, A36). `state.configurations` begins with the one at the base of the log;
- * `state.configuration` is always its last.
+ * Returns the configuration in effect, which is the newest configuration in the log, whether or not
+ * it is committed (paper section 6, R6; traps A35, A36). The list `state.configurations` begins
+ * with the configuration at the base of the log, and `state.configuration` is always the last
+ * element of that list.
  */
 export const newestConfiguration = (state: RaftState): IndexedConfiguration =>
   state.configurations[state.configurations.length - 1] as IndexedConfiguration;
 
-/** The configuration in effect at `index`, or null if it is compacted. */
+/** Returns the configuration in effect at `index`, or null if that index has been compacted. */
 export function configurationAt(state: RaftState, index: LogIndex): Configuration | null {
   const { configurations } = state;
   for (let i = configurations.length - 1; i >= 0; i -= 1) {
@@ -47,7 +48,10 @@ export function truncateConfigurations(state: RaftState, from: LogIndex): void {
   applyNewest(state);
 }
 
-/** Called when the log now begins after `meta`. `kept` says whether it still has later entries. */
+/**
+ * Called when the log has changed so that it begins after `meta`. `kept` says whether the log still
+ * has its entries after that point.
+ */
 export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept: boolean): void {
   const { configurations } = state;
   const known = configurationAt(state, meta.index);
@@ -67,10 +71,12 @@ export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept:
 }
 
 /**
- * Updates `state.configuration` after `state.configurations` has changed. If this server was a
- * member and no longer is, its removal is final: a leader sends it such a configuration only once
- * that is committed (sendLimit in leader.ts). A new server also reads configurations from before it
- * joined, but was not a member before those, so they do not count as a removal.
+ * Updates `state.configuration` after `state.configurations` has changed.
+ *
+ * If this server was a member and no longer is, its removal is final, because a leader sends a
+ * server such a configuration only once the configuration is committed (sendLimit in leader.ts). A
+ * new server also reads configurations from before it joined. Those do not count as a removal,
+ * because the server was not a member before them.
  */
 function applyNewest(state: RaftState): void {
   const wasMember = includesServer(state.configuration, state.id);
@@ -83,7 +89,7 @@ function applyNewest(state: RaftState): void {
 const includesServer = (configuration: Configuration, server: ServerId): boolean =>
   members(configuration).includes(server);
 
-/** Whether neither the committed configuration nor a later one includes this server. */
+/** Returns whether `server` is missing from the committed configuration and from all later ones. */
 export function isExcluded(state: RaftState, server: ServerId): boolean {
   const { configurations, commit } = state;
   for (let i = configurations.length - 1; i >= 0; i -= 1) {
@@ -95,11 +101,14 @@ export function isExcluded(state: RaftState, server: ServerId): boolean {
   return false;
 }
 
-/** Only voters campaign. A message may set `removedAt` before the log shows the removal. */
+/**
+ * Only voters may campaign. `removedAt` is checked as well, because a message may set it before the
+ * log shows the removal.
+ */
 export const mayCampaign = (state: RaftState): boolean =>
   state.removedAt === NO_INDEX && isVoter(state.configuration, state.id);
 
-/** Why the configuration in this entry is invalid, or null. */
+/** Returns the reason why the configuration in this entry is invalid, or null if it is valid. */
 export function validateConfigurationEntry(entry: Entry): string | null {
   try {
     return validateConfiguration(decodeConfiguration(entry.data));

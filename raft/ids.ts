@@ -1,4 +1,7 @@
-/** Branded numbers, so that the compiler finds mix-ups. All are safe integers. */
+/**
+ * Terms, indexes and ids are branded numbers, so that the compiler reports it when they are mixed
+ * up. All of them are safe integers.
+ */
 declare const brand: unique symbol;
 type Brand<Name extends string> = number & { readonly [brand]: Name };
 
@@ -31,7 +34,7 @@ export const NO_TERM = 0 as Term;
 export const NO_INDEX = 0 as LogIndex;
 export const NO_SERVER = 0 as ServerId;
 
-/** index + by, unchecked. */
+/** Returns index + by, without checking that the result is a valid index. */
 export const plus = (index: LogIndex, by: number): LogIndex => (index + by) as LogIndex;
 export const nextTerm = (value: Term): Term => (value + 1) as Term;
 export const minIndex = (a: LogIndex, b: LogIndex): LogIndex => (a < b ? a : b);

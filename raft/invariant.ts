@@ -15,8 +15,8 @@ export class InvariantError extends Error {
 }
 
 /**
- * Throws InvariantError unless `condition`. PERF: the values for the message are separate
- * arguments, so that a call allocates nothing.
+ * Throws an InvariantError if `condition` is false. PERF: the values for the message are passed as
+ * separate arguments, so that a call allocates nothing.
  */
 export function invariant(
   condition: boolean,

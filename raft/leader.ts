@@ -62,9 +62,10 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
 }
 
 /**
- * Whether a write has been pending for so long that the leader must step down: its heartbeats would
- * prevent an election (trap A22). If the others have not committed beyond its disk, their disks are
- * probably slow too and an election would not help, so the limit is four times as long.
+ * Returns whether a write has been pending for so long that the leader must step down. If the
+ * leader stayed, its heartbeats would prevent an election (trap A22). The limit is four times as
+ * long if the other servers have not committed beyond what is on the leader's disk. In that case
+ * their disks are probably slow too, and an election would not help.
  */
 export function hasHungDisk(state: RaftState): boolean {
   const { maxWriteTicks } = state.options;
@@ -95,8 +96,8 @@ export function leaderTick(
     )
       becomeProbe(peer, plus(peer.match, 1));
   }
-  // A stall counts as a single tick here, but the followers have waited for its whole duration, so
-  // heartbeats are sent at once.
+  // A stall counts as a single tick on the leader, but the followers have been waiting for the
+  // whole duration of the stall. So the leader sends heartbeats immediately.
   if (stalled || tick - leader.heartbeatAt >= options.heartbeatTicks) {
     leader.heartbeatAt = tick;
     startRound(state, leader);
@@ -114,7 +115,8 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
   if (role.name !== 'leader') return ignored('only a leader sends heartbeats');
   const peer = findPeer(role, message.from);
   if (peer !== null && message.round === NO_ROUND) {
-    // An append is still arriving, so it is not lost, and a second copy would only delay it.
+    // The peer is still receiving an append. The append is therefore not lost, and sending a second
+    // copy would only delay it.
     peer.lastContactAt = state.tick;
     return OK;
   }
@@ -126,8 +128,9 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
     settleLeaderReads(state, role);
   }
   if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtHeartbeat) {
-    // No append was acknowledged since the last heartbeat, so the appends in flight may be lost. An
-    // empty append finds out: the peer rejects it if they are (trap A29).
+    // The peer has acknowledged no append since the last heartbeat, so the appends in flight may be
+    // lost. The leader finds out by sending an empty append, which the peer will reject if the
+    // earlier appends were lost (trap A29).
     const before = plus(peer.next, -1);
     const beforeTerm = termBefore(state, peer, before);
     if (beforeTerm === null) becomeProbe(peer, plus(peer.match, 1));
@@ -166,8 +169,8 @@ function onAccepted(
 }
 
 /**
- * Forgets the acknowledgements of a peer that has lost entries. Committed entries stay
- * committed, because the peer does not vote until it has them again (repair.ts).
+ * Forgets the acknowledgements of a peer that has lost entries. Committed entries stay committed,
+ * because the peer will not vote until it has those entries again (repair.ts).
  */
 export function onTailLost(state: RaftState, message: TailLost): StepResult {
   const { role } = state;
@@ -182,7 +185,10 @@ export function onTailLost(state: RaftState, message: TailLost): StepResult {
   return OK;
 }
 
-/** Steps back to where the logs may agree (end of paper section 5.3). */
+/**
+ * After a peer has rejected an append, moves back to the index at which the two logs may agree (end
+ * of paper section 5.3).
+ */
 function onRejected(state: RaftState, peer: FollowerProgress, message: AppendResponse): void {
   if (peer.state === 'snapshot' || message.rejectedIndex <= peer.match) return;
   if (peer.state === 'replicate') {
@@ -198,8 +204,8 @@ function onRejected(state: RaftState, peer: FollowerProgress, message: AppendRes
 }
 
 /**
- * Sends entries and commit indexes to all peers. Called once per drain, so that proposals since the
- * last one are sent together.
+ * Sends entries and commit indexes to all peers. This is called once per drain, so that all
+ * proposals since the previous drain are sent together.
  */
 export function replicateAll(state: RaftState, leader: Leader): void {
   // PERF: peers that need the same entries share one array, so that the shell can encode it once.
@@ -243,7 +249,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
   }
 }
 
-/** Sends entries to a peer that were fetched from storage. */
+/** Sends a peer the entries that were fetched from storage for that peer. */
 export function onPeerFetched(
   state: RaftState,
   peer: FollowerProgress,
@@ -317,8 +323,8 @@ function canSend(state: RaftState, peer: FollowerProgress): boolean {
 }
 
 /**
- * The last index that may be sent to a peer. Non-voters receive committed entries only, so a
- * removed server sees the configuration that excludes it only when its removal is final.
+ * Returns the last index that may be sent to a peer. Non-voters receive only committed entries. A
+ * removed server therefore sees the configuration that excludes it only when its removal is final.
  */
 function sendLimit(state: RaftState, peer: FollowerProgress): LogIndex {
   return isVoter(state.configuration, peer.server) ? state.log.last : state.commit;
@@ -367,8 +373,8 @@ function recordSent(state: RaftState, peer: FollowerProgress, entries: readonly 
 }
 
 /**
- * Asks the shell to send a snapshot, because the entries that the peer needs are compacted (paper
- * section 7). Inactive peers get none.
+ * Asks the shell to send a snapshot, because the entries that the peer needs have been compacted
+ * (paper section 7). No snapshot is sent to an inactive peer.
  */
 function startSnapshot(state: RaftState, peer: FollowerProgress): void {
   peer.probeSent = true;

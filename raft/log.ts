@@ -2,19 +2,19 @@ import type { Entry, SnapshotMeta } from './entry.js';
 import { type LogIndex, NO_TERM, plus, type Term } from './ids.js';
 import { invariant } from './invariant.js';
 
-/** Added to the size of an entry's data in all limits on bytes. */
+/** Every limit on bytes counts an entry as the size of its data plus this overhead. */
 export const ENTRY_OVERHEAD = 64;
 export const entryCost = (entry: Entry): number => entry.data.length + ENTRY_OVERHEAD;
 
 /**
- * The log (paper section 5.3):
+ * The Raft log (paper section 5.3). It consists of three ranges of indexes:
  *
  *     1 .. base            compacted into a snapshot
  *     base+1 .. first-1    in storage only; read by `fetch`
  *     first .. last        in memory (the tail); empty if first = last + 1
  *
- * All uncommitted entries are in memory, and the term at the commit index is known, except right
- * after a start (`gapFetch` in state.ts).
+ * All uncommitted entries are in memory, and the term at the commit index is known. The only
+ * exception is the time right after a start (see `gapFetch` in state.ts).
  */
 export class RaftLog {
   baseIndex: LogIndex;
@@ -27,7 +27,10 @@ export class RaftLog {
   /** The sum of entryCost over the tail. */
   bytes: number;
   #tail: Entry[];
-  /** The offset of the first entry in #tail. PERF: #tail is compacted only when half unused. */
+  /**
+   * The offset of the first entry in #tail. PERF: the unused slots before it are removed only when
+   * they make up half of the array.
+   */
   #head: number;
 
   constructor(
@@ -58,7 +61,7 @@ export class RaftLog {
     return index === this.baseIndex ? this.baseTerm : null;
   }
 
-  /** Requires first <= index <= last. */
+  /** Returns an entry from memory. The index must satisfy first <= index <= last. */
   entryAt(index: LogIndex): Entry {
     const entry = this.#tail[this.#head + index - this.first];
     invariant(
@@ -71,7 +74,7 @@ export class RaftLog {
     return entry;
   }
 
-  /** Entries from <= index <= to, up to `maxBytes` but at least one. */
+  /** Returns the entries with from <= index <= to, up to `maxBytes`, but at least one entry. */
   slice(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
     const start = this.#head + from - this.first;
     const end = this.#head + to - this.first + 1;
@@ -143,7 +146,10 @@ export class RaftLog {
     this.#head = 0;
   }
 
-  /** Frees durable, delivered entries up to `upTo` until the tail fits in `maxBytes`. */
+  /**
+   * Drops entries up to `upTo` from memory until the tail fits in `maxBytes`. Those entries must be
+   * durable, and must have been delivered to the shell.
+   */
   trim(upTo: LogIndex, maxBytes: number): void {
     if (this.bytes <= maxBytes) return;
     let bytes = this.bytes;
@@ -170,7 +176,10 @@ export class RaftLog {
     this.beforeTerm = this.first - 1 === this.baseIndex ? this.baseTerm : null;
   }
 
-  /** The last index <= `index` whose entry may have a term <= `term` (end of paper section 5.3). */
+  /**
+   * Returns the highest index <= `index` whose entry may have a term <= `term` (end of paper
+   * section 5.3).
+   */
   lastPossibleMatch(index: LogIndex, term: Term): LogIndex {
     let i = index < this.last ? index : this.last;
     while (i >= this.first && this.entryAt(i).term > term) i = plus(i, -1);

@@ -3,9 +3,9 @@ import type { ServerId } from './ids.js';
 import { majority, majorityAmong, reachedByMajority } from './quorum.js';
 
 /**
- * Configurations: quorums, validation, and the steps of a change (paper section 6). In a joint
- * configuration a quorum needs a majority of `voters` and one of `outgoing`. change.ts carries out
- * the steps.
+ * This file defines the quorums of a configuration, validates configurations, and computes the
+ * steps of a membership change (paper section 6). In a joint configuration, a quorum needs both a
+ * majority of `voters` and a majority of `outgoing`. change.ts carries out the steps.
  */
 
 /** A configuration with only these voters. */
@@ -17,7 +17,10 @@ export const plainConfiguration = (voters: readonly ServerId[]): Configuration =
   book: '',
 });
 
-/** The initial configuration of a server that waits to be added. It never campaigns. */
+/**
+ * The initial configuration of a server that is waiting to be added to a cluster. Such a server
+ * never campaigns.
+ */
 export const UNKNOWN_CLUSTER: Configuration = Object.freeze(plainConfiguration([]));
 
 export const isVoter = (configuration: Configuration, server: ServerId): boolean =>
@@ -28,7 +31,7 @@ export function members(configuration: Configuration): ServerId[] {
   return union(configuration.voters, configuration.outgoing ?? [], configuration.learners);
 }
 
-/** Why the configuration is invalid, or null. */
+/** Returns the reason why the configuration is invalid, or null if it is valid. */
 export function validateConfiguration(configuration: Configuration): string | null {
   const { voters, outgoing, learners, next } = configuration;
   if (voters.length === 0) return 'a configuration needs at least one voter';
@@ -54,7 +57,7 @@ export function validateConfiguration(configuration: Configuration): string | nu
   return null;
 }
 
-/** Why the requested membership is invalid, or null. */
+/** Returns the reason why the requested membership is invalid, or null if it is valid. */
 export const validateTarget = ({ voters, learners }: TargetMembership): string | null =>
   validateConfiguration({ ...plainConfiguration(voters), learners });
 
@@ -71,8 +74,9 @@ function hasTargetMembers(current: Configuration, target: TargetMembership): boo
 }
 
 /**
- * The first step from `current`, which must not be joint: the target itself, a joint configuration,
- * or one that waits for new voters.
+ * Returns the first configuration on the way from `current` to the target. That is either the
+ * target itself, a joint configuration, or a configuration that waits for new voters to catch up.
+ * `current` must not be a joint configuration.
  */
 export function firstStep(
   current: Configuration,
@@ -80,7 +84,7 @@ export function firstStep(
   caughtUp: (server: ServerId) => boolean,
 ): Configuration {
   const book = target.book ?? current.book;
-  // Only the address book changes. A waiting change keeps waiting.
+  // Only the address book changes. If a change is waiting for new voters, it keeps waiting.
   if (hasTargetMembers(current, target)) return { ...current, book };
   const base = { ...current, book, learners: union(target.learners), next: null };
   if (sameServers(current.voters, target.voters)) return base;
@@ -106,7 +110,7 @@ export const leaveJoint = (joint: Configuration): Configuration => ({
   next: null,
 });
 
-/** Whether both have the same lists in the same order. */
+/** Returns whether two configurations have the same lists in the same order. */
 export const sameConfiguration = (a: Configuration, b: Configuration): boolean =>
   a === b ||
   (same(a.voters, b.voters) &&
@@ -144,7 +148,7 @@ export const isQuorum = (configuration: Configuration, yes: readonly ServerId[])
   majorityAmong(configuration.voters, yes) &&
   (configuration.outgoing === null || majorityAmong(configuration.outgoing, yes));
 
-/** Whether the servers that did not vote no can no longer be a quorum. */
+/** Returns whether so many servers have voted no that the rest can no longer form a quorum. */
 export const isElectionLost = (configuration: Configuration, no: readonly ServerId[]): boolean =>
   lostAmong(configuration.voters, no) ||
   (configuration.outgoing !== null && lostAmong(configuration.outgoing, no));

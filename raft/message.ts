@@ -40,8 +40,9 @@ export interface AppendRequest extends Envelope {
   readonly entries: readonly Entry[];
 }
 /**
- * If accepted, the log up to `matchIndex` is durable on the sender. If not, it lacks the entry
- * `rejectedIndex`, and the hint says where the logs may agree.
+ * The response to an append. If the append was accepted, the sender's log is durable up to
+ * `matchIndex`. If it was rejected, the sender lacks the entry at `rejectedIndex`, and the hint
+ * says where the two logs may agree.
  */
 export interface AppendResponse extends Envelope {
   readonly type: 'appendResponse';
@@ -51,10 +52,15 @@ export interface AppendResponse extends Envelope {
   readonly hintIndex: LogIndex;
   readonly hintTerm: Term;
 }
-/** `round` is counted by the leader (trap A45). */
+/**
+ * A heartbeat from the leader. The leader numbers its rounds of heartbeats in `round` (trap A45).
+ */
 export interface Heartbeat extends Envelope {
   readonly type: 'heartbeat';
-  /** At most the last entry that the receiver has acknowledged in this term. */
+  /**
+   * The commit index, but no higher than the last entry that the receiver has acknowledged in this
+   * term.
+   */
   readonly commit: LogIndex;
   /** The term of the entry at `commit`, or 0 if the leader no longer has it in memory. */
   readonly commitTerm: Term;
@@ -85,7 +91,10 @@ export interface ReadIndexRequest extends Envelope {
   readonly type: 'readIndexRequest';
   readonly context: number;
 }
-/** Not granted if the sender does not lead, or could not confirm its leadership in time. */
+/**
+ * The response to a ReadIndexRequest. The read is not granted if the sender is not the leader, or
+ * could not confirm its leadership in time.
+ */
 export interface ReadIndexResponse extends Envelope {
   readonly type: 'readIndexResponse';
   readonly context: number;
@@ -94,8 +103,9 @@ export interface ReadIndexResponse extends Envelope {
 }
 
 /**
- * The sender has lost entries that it had acknowledged in this term. It holds none of them after
- * `lastIndex`, and the leader must forget earlier acknowledgements.
+ * Tells the leader that the sender has lost entries that it had acknowledged in this term. The
+ * sender holds none of those entries after `lastIndex`, and the leader must forget the sender's
+ * earlier acknowledgements.
  */
 export interface TailLost extends Envelope {
   readonly type: 'tailLost';
@@ -103,9 +113,10 @@ export interface TailLost extends Envelope {
 }
 
 /**
- * Asks whether the sender still belongs to the cluster. Sent by a server that has not heard from a
- * leader for an election timeout and may not campaign: a learner, or a server under repair.
- * Answered only if it was removed. For other servers the pre-vote request has the same effect.
+ * Asks whether the sender still belongs to the cluster. A server sends this request if it has not
+ * heard from a leader for an election timeout and may not campaign, because it is a learner or is
+ * under repair. The request is answered only if the sender was removed. Servers that may campaign
+ * do not need it, because their pre-vote request has the same effect.
  */
 export interface MembershipRequest extends Envelope {
   readonly type: 'membershipRequest';
@@ -131,7 +142,7 @@ export interface RepairResponse extends Envelope {
   readonly lastIndex: LogIndex;
 }
 
-/** The position of a type is its number on the wire. Add new ones at the end only. */
+/** A type's position in this list is its number on the wire, so add new types only at the end. */
 export const MESSAGE_TYPES = [
   'preVoteRequest',
   'preVoteResponse',
@@ -172,7 +183,7 @@ export type Message =
   | RepairResponse;
 
 /**
- * The round of a HeartbeatResponse that answers no heartbeat, and so confirms no read. Its sender
- * is in the middle of receiving a long message from the leader.
+ * A follower puts this round in a HeartbeatResponse while it is in the middle of receiving a long
+ * message from the leader. Such a response answers no heartbeat, and therefore confirms no read.
  */
 export const NO_ROUND = Number.MAX_SAFE_INTEGER;

@@ -1,6 +1,6 @@
 import type { MembershipErrorReason, StepResult, TransferErrorReason } from './event.js';
 
-/** PERF: shared objects. */
+/** PERF: these results are shared objects, so that returning them allocates nothing. */
 export const OK: StepResult = Object.freeze({ code: 'ok' });
 export const BUSY: StepResult = Object.freeze({ code: 'busy' });
 export const HALTED: StepResult = Object.freeze({ code: 'halted' });

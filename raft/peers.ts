@@ -5,9 +5,9 @@ import { createProgress, type FollowerProgress } from './progress.js';
 import type { Leader, RaftState } from './state.js';
 
 /**
- * Adds the members of the newest committed configuration and of all later ones to the peers of the
- * leader. A server that is being removed stays a peer until the change is committed, so that it
- * learns of it. `next` is the first index to probe.
+ * Adds the members of the newest committed configuration, and of all later configurations, to the
+ * leader's peers. A server that is being removed stays a peer until the change is committed, so
+ * that the server learns of its removal. `next` is the first index to probe.
  */
 export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void {
   for (let i = state.configurations.length - 1; i >= 0; i -= 1) {
@@ -24,7 +24,7 @@ export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void
   for (const peer of leader.peers) updateCatchUp(state, peer);
 }
 
-/** Starts or ends the rounds of a learner that will become a voter (thesis 4.2.1). */
+/** Starts or ends the catch-up rounds of a learner that will become a voter (thesis 4.2.1). */
 function updateCatchUp(state: RaftState, peer: FollowerProgress): void {
   const { next, learners } = newestConfiguration(state).configuration;
   if (next === null || !next.voters.includes(peer.server) || !learners.includes(peer.server)) {
@@ -45,7 +45,9 @@ export function advanceCatchUpRound(state: RaftState, peer: FollowerProgress): v
   peer.catchUpStartedAt = state.tick;
 }
 
-/** Whether the last round took less than an election timeout (thesis 4.2.1). */
+/**
+ * Returns whether the peer's last catch-up round took less than an election timeout (thesis 4.2.1).
+ */
 export function hasCaughtUp(state: RaftState, peer: FollowerProgress): boolean {
   const { electionTicks } = state.options;
   return peer.roundTicks >= 0 && peer.roundTicks < electionTicks && isActive(state, peer);

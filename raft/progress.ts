@@ -4,27 +4,35 @@ import { invariant } from './invariant.js';
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
 /**
- * The leader's view of one peer (nextIndex and matchIndex in paper figure 2), with 0 <= match <
- * next. The state says how it sends entries:
- * probe: one append at a time until one is accepted. replicate: appends without waiting
- * for responses, within the window. snapshot: none, while the peer gets a snapshot.
+ * What the leader knows about one peer (nextIndex and matchIndex in paper figure 2). It always
+ * holds that 0 <= match < next. The state decides how the leader sends entries to the peer:
+ *
+ * - probe: The leader sends one append at a time, until the peer accepts an append.
+ * - replicate: The leader sends appends without waiting for responses, as far as the window allows.
+ * - snapshot: The leader sends no appends, because the peer is receiving a snapshot.
  */
 export interface FollowerProgress {
   readonly server: ServerId;
   state: ProgressState;
   match: LogIndex;
   next: LogIndex;
-  /** In state probe: the next append waits for a response to the last one or to a heartbeat. */
+  /**
+   * In the state probe, this is true while the next append must wait until the peer has responded
+   * to the previous append or to a heartbeat.
+   */
   probeSent: boolean;
   /** The last commit index that was sent to this peer. */
   commitSent: LogIndex;
-  /** The tick of its last response in this term. */
+  /** The tick at which the peer last responded in this term. */
   lastContactAt: number;
-  /** The newest round of heartbeats that it has acknowledged. */
+  /** The newest round of heartbeats that the peer has acknowledged. */
   roundAcked: number;
-  /** `match` at its last heartbeat response. If it has not advanced since, appends may be lost. */
+  /**
+   * The value of `match` at the peer's last heartbeat response. If `match` has not advanced since
+   * then, appends may have been lost.
+   */
   matchAtHeartbeat: LogIndex;
-  /** The tick at which it entered state snapshot. */
+  /** The tick at which the peer entered the state snapshot. */
   snapshotAt: number;
   /** The pending fetch for this peer, or 0, and the value of `next` when it was requested. */
   fetchId: number;
@@ -33,9 +41,9 @@ export interface FollowerProgress {
   knownIndex: LogIndex;
   knownTerm: Term;
   /**
-   * Rounds of a learner that will become a voter (thesis 4.2.1): the end of the log when the
-   * current round began, or 0; the tick at which it began; and how many ticks the last round took,
-   * or -1.
+   * These three fields track the catch-up rounds of a learner that will become a voter (thesis
+   * 4.2.1). They hold the end of the log when the current round began (0 if there is no round), the
+   * tick at which that round began, and how many ticks the previous round took (or -1).
    */
   catchUpIndex: LogIndex;
   catchUpStartedAt: number;
@@ -99,7 +107,10 @@ export function becomeSnapshot(peer: FollowerProgress, tick: number): void {
   clearWindow(peer.window);
 }
 
-/** The peer has acknowledged entries up to `match`. Returns false if that was known. */
+/**
+ * Records that the peer has acknowledged the entries up to `match`. Returns false if the leader
+ * already knew that.
+ */
 export function advanceMatch(peer: FollowerProgress, match: LogIndex): boolean {
   if (match <= peer.match) return false;
   peer.match = match;

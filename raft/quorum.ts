@@ -7,10 +7,11 @@ export const majority = (count: number): number => (count >> 1) + 1;
 const scratch: number[] = [];
 
 /**
- * The largest value that a majority of `servers` has reached; 0 without servers. `read` returns the
- * value of one server.
- * PERF: insertion sort is ten times as fast as Array.sort for five servers, and `context` saves a
- * closure.
+ * Returns the largest value that a majority of `servers` has reached, or 0 if there are no servers.
+ * `read` returns the value of one server.
+ *
+ * PERF: for five servers, insertion sort is ten times as fast as Array.sort. Passing `context` to
+ * `read` saves the caller from allocating a closure.
  */
 export function reachedByMajority<Context>(
   servers: readonly ServerId[],

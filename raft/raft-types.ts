@@ -16,19 +16,21 @@ export interface RaftOptions {
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /**
-   * Whether a new commit index that no append can carry waits for the next tick. Otherwise it is
-   * sent at once, in a heartbeat of its own. It affects only how soon followers apply entries.
+   * Decides what the leader does with a new commit index when there is no append to carry it. If
+   * this is true, the commit index waits for the next tick. If it is false, the leader sends an
+   * extra heartbeat immediately. The option affects only how soon followers apply entries.
    */
   readonly commitWithTick: boolean;
   /**
-   * Whether a leader applies committed entries that its own disk is still writing, so that one slow
-   * disk delays nothing. The shell must then never store its state before the write requests that
-   * it has received by then (trap A13).
+   * If this is true, a leader applies committed entries that its own disk is still writing, so that
+   * one slow disk delays nothing. The shell must then never store its state before it has stored
+   * all write requests that it has received up to that point (trap A13).
    */
   readonly applyBeforeDurable: boolean;
   /**
-   * A leader steps down if a write has been pending this long while the others have committed
-   * without it, or four times as long while they have not (trap A22). The only voter never does.
+   * A leader steps down if one of its writes has been pending for this long while the other servers
+   * have committed without it. If they have not, the leader waits four times as long (trap A22). A
+   * leader that is the only voter never steps down for this reason.
    */
   readonly maxWriteTicks: number;
   /** Limits of the appends in flight to one peer. */
@@ -41,7 +43,10 @@ export interface RaftOptions {
   readonly maxUncommittedBytes: number;
   /** How many bytes of committed entries stay in memory. Older ones are read by `fetch`. */
   readonly maxTailBytes: number;
-  /** A lower limit for entries that are applied, and that no peer of a leader still needs. */
+  /**
+   * A second, lower limit on the bytes in memory. It applies to entries that have been applied, and
+   * that none of the leader's peers still needs.
+   */
   readonly spareTailBytes: number;
   /** The most bytes of entries in `apply` of one drain, but at least one entry. */
   readonly maxApplyBytes: number;
@@ -65,8 +70,9 @@ export const DEFAULT_OPTIONS: RaftOptions = {
 
 /**
  * The recovered state from which a core starts. On first boot there are no entries, and the
- * snapshot has index 0, term 0 and the bootstrap configuration. That is the same on all servers
- * that bootstrap the cluster, and UNKNOWN_CLUSTER on a server that is added later.
+ * snapshot has index 0, term 0 and the bootstrap configuration. All servers that bootstrap the
+ * cluster must have the same bootstrap configuration. A server that is added later has
+ * UNKNOWN_CLUSTER instead.
  */
 export interface RaftInit {
   readonly id: ServerId;
@@ -77,8 +83,8 @@ export interface RaftInit {
   readonly lastTerm: Term;
   readonly tail: readonly Entry[];
   /**
-   * The configuration entries after the snapshot, in order of index. Those in the tail may be left
-   * out. Required if the tail is not the whole log.
+   * The configuration entries after the snapshot, in order of index. Entries that are in `tail` may
+   * be left out. This field is required if `tail` is not the whole log.
    */
   readonly configurations?: readonly IndexedConfiguration[];
   /** The last entry that the state machine includes: snapshot.index <= applied <= lastIndex. */
@@ -111,11 +117,12 @@ export interface RaftStatus {
   readonly removedAt: LogIndex;
   readonly halted: boolean;
   /**
-   * 0, or the last index that may have been acknowledged and lost. The server does not vote until
-   * that index is committed here again (repair.ts).
+   * During a repair, this is the last index that the server may have acknowledged and then lost.
+   * The server will not vote until that index is committed here again (repair.ts). Otherwise it is
+   * 0.
    */
   readonly repairUntil: LogIndex;
-  /** Leader only, else empty. */
+  /** The progress of each peer. The list is empty unless this server is the leader. */
   readonly progress: readonly {
     readonly server: ServerId;
     readonly state: 'probe' | 'replicate' | 'snapshot';

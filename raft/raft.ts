@@ -72,7 +72,7 @@ import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
  */
 export class Raft {
   readonly #state: RaftState;
-  /** True during a call, and for good after a call has thrown. */
+  /** True while a call is running. If a call throws, this stays true permanently. */
   #entered = false;
 
   /** Throws a RangeError for invalid options, or incomplete or inconsistent recovered state. */
@@ -86,8 +86,9 @@ export class Raft {
   }
 
   /**
-   * Handles one event. Messages from peers never throw: a malformed one is `ignored`. Throws
-   * InvariantError if the shell or the core breaks a rule.
+   * Handles one event. A message from a peer never causes an exception: if the message is
+   * malformed, the result is `ignored`. Throws an InvariantError if the shell or the core breaks a
+   * rule.
    */
   step(event: RaftEvent): StepResult {
     this.#enter();
@@ -97,8 +98,9 @@ export class Raft {
   }
 
   /**
-   * Refills `effects`. Returns false if there is nothing to do until the next event. A shell that
-   * has not applied the last committed entries yet passes `canApply` false, and gets no more.
+   * Refills `effects`. Returns false if there is nothing to do until the next event. If the shell
+   * has not yet applied the committed entries that it got last, it passes false for `canApply`, and
+   * will get no further entries to apply.
    */
   drain(effects: Effects, canApply = true): boolean {
     this.#enter();
@@ -107,7 +109,10 @@ export class Raft {
     return filled;
   }
 
-  /** For the model checker (test/model). Read it only between calls, and never change it. */
+  /**
+   * The internal state, for the model checker (test/model). Read it only between calls, and never
+   * change it.
+   */
   get state(): RaftState {
     return this.#state;
   }
@@ -121,7 +126,10 @@ export class Raft {
     return this.#state.log.termAt(index);
   }
 
-  /** The configuration at `index`, which a snapshot there must have; null if compacted. */
+  /**
+   * Returns the configuration at `index`, or null if that index has been compacted. A snapshot at
+   * that index must have this configuration.
+   */
   configurationAt(index: LogIndex): Configuration | null {
     return configurationAt(this.#state, index);
   }
@@ -132,15 +140,15 @@ export class Raft {
   get isLeader(): boolean {
     return this.#state.role.name === 'leader';
   }
-  /** Whether it is asking for pre-votes or votes. */
+  /** Whether this server is asking for pre-votes or votes. */
   get isCampaigning(): boolean {
     const { name } = this.#state.role;
     return name === 'preCandidate' || name === 'candidate';
   }
   /**
-   * The number of ticks until the first in which this server may send heartbeats, step down or
-   * campaign. An idle shell may deliver the ticks before it late, but before the next message.
-   * Infinity for a leader without peers.
+   * The number of ticks until the first tick in which this server may send heartbeats, step down or
+   * campaign. An idle shell may deliver the earlier ticks late, as long as it delivers them before
+   * the next message. For a leader without peers, the number is Infinity.
    */
   get idleTicks(): number {
     return getIdleTicks(this.#state);
@@ -164,14 +172,17 @@ export class Raft {
   get commit(): LogIndex {
     return this.#state.commit;
   }
-  /** The log is on this server's disk up to here. */
+  /** The last index of the log that is durable on this server's disk. */
   get durableIndex(): LogIndex {
     return this.#state.writes.durableIndex;
   }
   get lastIndex(): LogIndex {
     return this.#state.log.last;
   }
-  /** Whether it leads and has committed in its own term, so that its commit index is current. */
+  /**
+   * Whether this server is the leader and has committed an entry in its own term, which means that
+   * its commit index is current.
+   */
   get hasCommitInTerm(): boolean {
     const { role, commit } = this.#state;
     return role.name === 'leader' && commit >= role.first;
@@ -187,7 +198,7 @@ export class Raft {
     return this.#state.repair !== null;
   }
 
-  /** Rejects calls from within a call (trap A52). */
+  /** Rejects a call into the core that is made while another call is still running (trap A52). */
   #enter(): void {
     if (this.#entered)
       throw new Error(
@@ -216,8 +227,8 @@ function handle(state: RaftState, event: RaftEvent): StepResult {
     case 'persisted':
       return onPersisted(state, event.seq);
     case 'writeFailed':
-      // Final (R4): it is unknown what reached the disk, and a second fsync could succeed without
-      // writing it.
+      // The core halts permanently (R4). Nobody knows what has reached the disk, and a second fsync
+      // could succeed without writing the data.
       state.halted = true;
       return HALTED;
     case 'applied':
@@ -323,8 +334,8 @@ function onMessage(state: RaftState, message: Message): StepResult {
 }
 
 /**
- * Responses from a server that is no member must not depose a leader by their term (trap A21).
- * Requests may, because they can come from a newer leader.
+ * A response from a server that is not a member must not depose a leader by having a higher term
+ * (trap A21). A request may do so, because it can come from a newer leader.
  */
 const isResponse = (type: Message['type']): boolean =>
   type === 'appendResponse' ||
@@ -333,7 +344,10 @@ const isResponse = (type: Message['type']): boolean =>
   type === 'preVoteResponse' ||
   type === 'readIndexResponse';
 
-/** Rejects an old term, which makes the sender step down (paper section 5.1, trap A16). */
+/**
+ * Rejects a message from an old term. The rejection makes the sender step down (paper section 5.1,
+ * trap A16).
+ */
 function onStale(state: RaftState, message: Message): StepResult {
   const { id, term } = state;
   const to = message.from;

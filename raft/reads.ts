@@ -7,13 +7,13 @@ import { BUSY, ignored, OK } from './outcome.js';
 import type { ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
 
 /**
- * Linearizable reads (paper section 8, thesis 6.4). The leader remembers its commit index and
- * confirms by a round of heartbeats that it still leads. The read may be served once that index is
- * applied. Rounds are numbered by the core (trap A45). Every read ends within an election timeout,
- * granted or not.
+ * Linearizable reads (paper section 8, thesis 6.4). When a read is requested, the leader remembers
+ * its commit index, and then sends a round of heartbeats to confirm that it is still the leader.
+ * The read may be served once the remembered index is applied. The core numbers the rounds itself
+ * (trap A45). Every read ends within an election timeout, whether or not it is granted.
  */
 
-/** The most pending reads. Further ones get `busy`, or not granted. */
+/** The maximum number of pending reads. Any further read gets `busy`, or is not granted. */
 const MAX_PENDING_READS = 65536;
 
 export function onRead(state: RaftState, context: number): StepResult {
@@ -70,7 +70,10 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
   return resolved === 0 ? ignored('no read waits for this') : OK;
 }
 
-/** Once per drain: all new reads share one round (leader) or one request (follower). */
+/**
+ * Starts the new reads, once per drain. On a leader they all share one round of heartbeats, and on
+ * a follower they all share one request to the leader.
+ */
 export function startReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') startLeaderReads(state, role);
@@ -93,8 +96,8 @@ export function startReads(state: RaftState): void {
 function startLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== 0) return;
-  // Before the first commit of its term a leader does not know what is committed, so the reads wait
-  // (trap A44).
+  // A leader does not know what is committed until it has committed an entry of its own term, so
+  // the reads must wait until then (trap A44).
   if (state.commit < leader.first) return;
   startRound(state, leader);
   for (let i = reads.length - 1; i >= 0 && (reads[i] as LeaderRead).round === 0; i -= 1) {

@@ -8,12 +8,13 @@ import { becomeFollower } from './roles.js';
 import type { RaftState } from './state.js';
 
 /**
- * How a removed server learns of its removal. Usually the leader sends it the committed
- * configuration without it (change.ts). A server that missed this hears from no leader any more.
- * After each election timeout it asks all members that it knows, until one responds with `removed`.
+ * This file lets a removed server learn of its removal. Usually the leader sends the server the
+ * committed configuration that excludes it (change.ts). If the server misses that configuration, it
+ * will never hear from a leader again. So after each election timeout, the server asks all members
+ * that it knows, until a member responds with `removed`.
  */
 
-/** Called when the election timer of a server expires that may not campaign. */
+/** Called when the election timer expires on a server that may not campaign. */
 export function requestMembership(state: RaftState): StepResult {
   becomeFollower(state, state.term, NO_SERVER);
   if (state.removedAt !== 0) return OK;
@@ -31,7 +32,8 @@ export function onMembershipRequest(state: RaftState, message: MembershipRequest
 
 /**
  * Sends `removed` to a server that is no longer a member. The notice includes the commit index on
- * which it is based, because the receiver may have a later configuration that includes it again.
+ * which it is based, because the receiver may have a later configuration in which the receiver is a
+ * member again.
  */
 export function notifyIfRemoved(state: RaftState, server: ServerId): void {
   const { id, term, commit, log } = state;
@@ -44,8 +46,9 @@ export function onRemoved(state: RaftState, message: RemovalNotice): StepResult 
   const { index, configuration } = newestConfiguration(state);
   if (!members(configuration).includes(state.id))
     return ignored('already known, or this server has not been added yet');
-  // A local configuration after `message.index` overrides the notice, unless its term is older than
-  // the notice's: such an entry is going to be replaced.
+  // If this server has a configuration after `message.index`, that configuration overrides the
+  // notice. The exception is a configuration from an older term than the notice's, because such an
+  // entry is going to be replaced.
   const isNewer =
     message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
   if (!isNewer) return ignored('this server has a later configuration that includes it');

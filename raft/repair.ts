@@ -1,21 +1,27 @@
 /*
- * The repair of a log. Suppose that A and B have committed entry 9, which C lacks, and then B's
- * disk loses it. If B voted for C, the entry would be overwritten. So B keeps a *mark*: the last
- * index and term that it may have acknowledged.
+ * The repair of a log. Suppose that servers A and B have committed entry 9, which C lacks, and then
+ * B's disk loses the entry. If B now voted for C, the committed entry would be overwritten. To
+ * prevent that, B keeps a *mark*: the last index and term that it may have acknowledged.
  *
- *   marked     at a start that finds damage (storage/repair.ts). Or a heartbeat names an
- *              acknowledged entry that the log lacks: then the mark's index is unbounded, and
- *              `tailLost` makes the leader forget this server's acknowledgements
- *   bounded    at each heartbeat it asks for the leader's last index, and lowers the mark to that
- *   repaired   its commit index has reached the mark, or its log ends in a later term
+ * A repair has three stages:
  *
- * A log that ends in a later term matches that of a later leader. That leader had no vote from this
- * server while it lacked entries, and so has all that were committed.
+ * 1. Marked. The server sets the mark when it finds damage at a start (storage/repair.ts). It also
+ *    sets the mark when a heartbeat names an acknowledged entry that the log lacks. In that case
+ *    the mark's index is unbounded, and the message `tailLost` makes the leader forget this
+ *    server's acknowledgements.
+ * 2. Bounded. At each heartbeat, the server asks for the leader's last index, and lowers the mark
+ *    to that index.
+ * 3. Repaired. The server's commit index has reached the mark, or its log ends in a later term than
+ *    the mark's.
  *
- * - A marked server neither campaigns nor grants votes or pre-votes. It acknowledges appends,
- *   snapshots and heartbeats as usual, so it counts for commits and reads.
- * - A repair ends once the server has caught up with a leader, without a new write or term.
- * - Two marked servers of three are repaired if the third still leads. Otherwise nobody is elected.
+ * A later term is enough because such a log matches the log of a later leader. That leader got no
+ * vote from this server while the server lacked entries, so the leader has every committed entry.
+ *
+ * - A marked server does not campaign, and grants neither votes nor pre-votes. It acknowledges
+ *   appends, snapshots and heartbeats as usual, so it still counts for commits and reads.
+ * - A repair ends once the server has caught up with a leader. No new write or new term is needed.
+ * - If two of three servers are marked, they will be repaired if the third server is still the
+ *   leader. Otherwise no leader can be elected.
  *
  * Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST'18).
  * Proof: docs/decisions/disks.md#disk-damage.
@@ -34,8 +40,9 @@ export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term)
   commit >= repair.index || lastTerm > repair.term;
 
 /**
- * Called after every change of the log or the commit index. The end of the repair is
- * written together with the entries, so no later vote can be durable before them.
+ * Ends the repair if it is complete. Called after every change of the log or the commit index. The
+ * end of the repair is written together with the entries, so no later vote can become durable
+ * before those entries.
  */
 export function endRepair(state: RaftState): void {
   if (state.repair === null || !isRepaired(state.repair, state.commit, state.log.lastTerm)) return;
@@ -44,9 +51,9 @@ export function endRepair(state: RaftState): void {
 }
 
 /**
- * Starts a repair because the leader knows of acknowledged entries that are missing. It is unknown
- * how many until the leader gives a bound. An existing mark is widened, because it may have been
- * rolled back with the disk.
+ * Starts a repair because the leader knows of acknowledged entries that this server lacks. The
+ * server does not know how many entries are missing until the leader gives it a bound. If there is
+ * a mark already, it is widened, because the mark may have been rolled back together with the disk.
  */
 export function beginRepair(state: RaftState): void {
   if (state.repair?.index === MAX_TERM_OR_INDEX && state.repair.term === state.term) return;
@@ -98,8 +105,9 @@ export function onRepairRequest(state: RaftState, { from, context }: RepairReque
 
 /**
  * Lowers the mark to the end of the leader's log. That log holds every entry that was committed in
- * an earlier term, and every entry that this server acknowledged in this one. A response to an
- * earlier run proves nothing, because that run may have acknowledged more afterwards.
+ * an earlier term, and every entry that this server acknowledged in the current term. A response to
+ * a request from an earlier run of this server proves nothing, because that run may have
+ * acknowledged more entries afterwards.
  */
 export function onRepairResponse(
   state: RaftState,
@@ -115,7 +123,7 @@ export function onRepairResponse(
   return OK;
 }
 
-/** The last index that may be missing, for people; 0 if there is no repair. */
+/** Returns the last index that may be missing, for display, or 0 if there is no repair. */
 export const repairUntil = (state: RaftState): LogIndex =>
   state.repair === null
     ? (0 as LogIndex)

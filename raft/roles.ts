@@ -25,7 +25,10 @@ import {
 /** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };
 
-/** `leader` may be NO_SERVER. Fails pending reads and a leader's uncommitted proposals. */
+/**
+ * Makes this server a follower of `leader`, which may be NO_SERVER. Pending reads fail, and so do
+ * the uncommitted proposals if this server was the leader.
+ */
 export function becomeFollower(state: RaftState, term: Term, leader: ServerId): void {
   leaveRole(state);
   raiseTerm(state, term);
@@ -42,7 +45,9 @@ export function becomePreCandidate(state: RaftState): void {
   resetTimer(state);
 }
 
-/** Increments the term and votes for itself (paper section 5.2). */
+/**
+ * Makes this server a candidate: it increments its term and votes for itself (paper section 5.2).
+ */
 export function becomeCandidate(state: RaftState): void {
   invariant(state.repair === null, 'a server under repair does not campaign: term', state.term);
   invariant(
@@ -71,7 +76,7 @@ function raiseToCandidate(state: RaftState): void {
   resetTimer(state);
 }
 
-/** The caller must have counted the votes of a quorum. */
+/** Makes this server the leader. The caller must have counted the votes of a quorum. */
 export function becomeLeader(state: RaftState): Leader {
   invariant(getVotes(state.role) !== null, 'only a candidate becomes leader: term', state.term);
   invariant(
@@ -105,7 +110,7 @@ export function becomeLeader(state: RaftState): Leader {
   return role;
 }
 
-/** Votes for a candidate, at most one in each term (paper section 5.2). */
+/** Votes for a candidate. A server votes for at most one candidate per term (paper section 5.2). */
 export function castVote(state: RaftState, candidate: ServerId): void {
   invariant(
     state.vote === NO_SERVER || state.vote === candidate,

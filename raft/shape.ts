@@ -12,14 +12,18 @@ import type { Message } from './message.js';
 import type { RaftInit } from './raft-types.js';
 
 /**
- * Checks the types of values from outside before the core reads them. Accepts any value. Whether a
- * well-formed value is valid is decided where it is used.
+ * This file checks the types of values that come from outside, before the core reads them. The
+ * checks can be given any value. Whether a well-formed value is also valid is decided by the code
+ * that uses the value.
  */
 
 type Predicate = (value: unknown) => boolean;
 type FieldPredicates<Shape> = { readonly [Name in keyof Shape]-?: Predicate };
 
-/** Limited, because comparing longer lists could keep a server busy for minutes. */
+/**
+ * Lists of servers are limited, because comparing longer lists could keep a server busy for
+ * minutes.
+ */
 const MAX_SERVERS = 1000;
 
 const isNatural: Predicate = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
@@ -36,7 +40,7 @@ const either =
   (value) =>
     first(value) || second(value);
 
-/** Unlike Array.every it also tests holes. */
+/** Works like Array.every, but also tests the holes of a sparse array. */
 function every(list: readonly unknown[], test: Predicate): boolean {
   for (let i = 0; i < list.length; i += 1) if (!test(list[i])) return false;
   return true;
@@ -51,7 +55,7 @@ function fields<Shape>(tests: FieldPredicates<Shape>): Predicate {
 }
 
 const isEntry: Predicate = (value) => {
-  // PERF: written out, because an append may have hundreds of entries.
+  // PERF: these checks are written out by hand, because an append may have hundreds of entries.
   const { index, term, kind, data } = (value ?? {}) as { readonly [Name in keyof Entry]?: unknown };
   return (
     isPositive(index) &&
@@ -120,7 +124,10 @@ const MESSAGES = new Map<unknown, readonly (readonly [string, Predicate])[]>(
   ]),
 );
 
-/** Why a message is malformed, or null. PERF: called for every message, so it allocates nothing. */
+/**
+ * Returns the reason why a message is malformed, or null if it is well formed. PERF: this is called
+ * for every message, so it allocates nothing.
+ */
 export function validateMessage(message: unknown): string | null {
   if (typeof message !== 'object' || message === null) return 'it is not a message';
   const tests = MESSAGES.get((message as Message).type);
@@ -159,7 +166,7 @@ const RECOVERED = Object.entries({
   seed: isNatural,
 } satisfies FieldPredicates<RaftInit>);
 
-/** Why a RaftInit is malformed, or null. Checks each field on its own. */
+/** Returns the reason why a RaftInit is malformed, or null. Each field is checked on its own. */
 export function validateInitShape(init: unknown): string | null {
   if (typeof init !== 'object' || init === null)
     return 'there is no state to start from: see RaftInit';

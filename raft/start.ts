@@ -70,7 +70,10 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
   return state;
 }
 
-/** The configuration of the snapshot, then those of the log. validateInit has checked them. */
+/**
+ * Returns the snapshot's configuration, followed by the configurations in the log. validateInit has
+ * already checked them.
+ */
 function recoverConfigurations(init: RaftInit): [IndexedConfiguration, ...IndexedConfiguration[]] {
   const { snapshot, tail } = init;
   const tailFirst = init.lastIndex - tail.length + 1;
@@ -114,7 +117,10 @@ function validateConfigurations({
   return null;
 }
 
-/** Includes the id, so that servers with the same seed do not campaign at the same time. */
+/**
+ * The server's id is mixed into the seed, so that servers with the same seed do not campaign at the
+ * same time.
+ */
 const initialRandom = (seed: number, id: ServerId): number =>
   (Math.imul((seed % 0x1_0000_0000) ^ 0x9e3779b9, 0x85ebca6b) ^
     Math.floor(seed / 0x1_0000_0000) ^

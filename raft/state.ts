@@ -15,18 +15,22 @@ import type { RaftOptions } from './raft-types.js';
 /** The largest term or index that is accepted. Below 2^53, so that additions stay exact. */
 export const MAX_TERM_OR_INDEX = 2 ** 52;
 
-/** Below all numbers of rounds, which begin at 0. */
+/** Stands for "no round". It is lower than every round number, because those begin at 0. */
 export const NO_ROUND = -1;
 
-/** A read on a follower. `forward` numbers its request to the leader; 0 until it is sent. */
+/**
+ * A read on a follower. `forward` is the number of the request that carries the read to the leader,
+ * or 0 until that request is sent.
+ */
 export interface ForwardedRead {
   readonly context: number;
   forward: number;
   readonly deadline: number;
 }
 /**
- * A read that waits on the leader. `from` is the leader itself or a follower. `round` is the round
- * of heartbeats that confirms it, or 0 if none has started.
+ * A read that is waiting on the leader. `from` is the server that asked, either the leader itself
+ * or a follower. `round` is the round of heartbeats that will confirm the read, or 0 if that round
+ * has not started.
  */
 export interface LeaderRead {
   readonly context: number;
@@ -42,7 +46,10 @@ export interface Follower {
   readonly leader: ServerId;
   readonly reads: ForwardedRead[];
 }
-/** Asks whether it could win an election before it increments its term (thesis 9.6). */
+/**
+ * A server that is asking whether it could win an election, before it increments its term (thesis
+ * 9.6).
+ */
 export interface PreCandidate {
   readonly name: 'preCandidate';
   readonly yes: ServerId[];
@@ -53,7 +60,10 @@ export interface PreCandidate {
    */
   readonly votes: ServerId[] | null;
 }
-/** `yes` has the votes of others. The server's own vote counts when it is durable (R3). */
+/**
+ * A server in an election. `yes` holds the votes of other servers. The server's own vote counts
+ * only once it is durable (R3).
+ */
 export interface Candidate {
   readonly name: 'candidate';
   readonly yes: ServerId[];
@@ -63,7 +73,10 @@ export interface Leader {
   readonly name: 'leader';
   /** Sorted by id. */
   readonly peers: FollowerProgress[];
-  /** The index of its noop. Earlier entries are not committed by counting (paper 5.4.2). */
+  /**
+   * The index of this leader's noop. Earlier entries are never committed by counting their replicas
+   * (paper 5.4.2).
+   */
   readonly first: LogIndex;
   /** The sum of entryCost over uncommitted entries. */
   uncommittedBytes: number;
@@ -97,7 +110,10 @@ export interface WriteQueue {
   persistedSeq: WriteSeq;
   /** The write that holds the newest (term, vote). */
   hardSeq: WriteSeq;
-  /** Whether the next write has content. The fields up to `snapshot` are that content. */
+  /**
+   * Whether there is anything for the next write to store. The following fields, up to `snapshot`,
+   * say what it will store.
+   */
   dirty: boolean;
   hardDirty: boolean;
   truncateFrom: LogIndex | null;
@@ -105,9 +121,12 @@ export interface WriteQueue {
   snapshot: SnapshotMeta | null;
   /** The commit index in the newest hard state that was written. */
   commitWritten: LogIndex;
-  /** The current log is durable up to here. */
+  /** The last index up to which the current log is durable. */
   durableIndex: LogIndex;
-  /** Writes in flight, oldest first. Each makes the current log durable up to `last`. */
+  /**
+   * The writes in flight, oldest first. Each write will make the current log durable up to its
+   * `last`.
+   */
   readonly issued: { readonly seq: WriteSeq; last: LogIndex; readonly tick: number }[];
   /** Messages that wait for a write request to be durable, in order of seq. */
   readonly held: { readonly seq: WriteSeq; message: Message }[];
@@ -148,15 +167,18 @@ export interface RaftState {
   /** The pending fetch of entries to apply, or 0, and its result. */
   applyFetch: number;
   applyReady: readonly Entry[];
-  /** The fetch of uncommitted entries after a start, or 0. Appends are ignored until it ends. */
+  /**
+   * The id of the fetch that loads the uncommitted entries after a start, or 0. The server ignores
+   * appends until that fetch has ended.
+   */
   gapFetch: number;
   /**
-   * The number of the last forwarded request. Starts at random, so that responses to the run before
-   * a crash do not match (trap A45).
+   * The number of the last request that was forwarded to the leader. The count starts at a random
+   * value, so that responses to requests from before a crash do not match new requests (trap A45).
    */
   forward: number;
   halted: boolean;
-  /** Here and below: output of the next drain. */
+  /** This field and the fields below it collect the output of the next drain. */
   readonly outbox: Message[];
   readonly grants: ReadGrant[];
   readonly fetches: FetchRequest[];
@@ -192,7 +214,10 @@ export function randomBits(state: RaftState): number {
   return (bits ^ (bits >>> 14)) >>> 0;
 }
 
-/** electionTicks .. 2 x electionTicks - 1 (paper section 5.2: randomized timeouts). */
+/**
+ * Returns a random timeout of electionTicks .. 2 x electionTicks - 1 ticks (paper section 5.2:
+ * randomized timeouts).
+ */
 export const randomElectionTimeout = (state: RaftState): number =>
   state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
 

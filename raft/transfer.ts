@@ -6,9 +6,9 @@ import type { FollowerProgress } from './progress.js';
 import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
 
 /**
- * Transfers leadership (thesis 3.10): the leader rejects new proposals, brings its successor up to
- * date, and tells it to campaign at once. The transfer ends when the successor leads, or after an
- * election timeout, which nothing prolongs (trap A48).
+ * Transfers leadership (thesis 3.10). The leader rejects new proposals, brings its successor up to
+ * date, and then tells the successor to campaign immediately. The transfer ends when the successor
+ * has become leader, or after one election timeout. Nothing extends that deadline (trap A48).
  */
 
 export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {
@@ -34,7 +34,9 @@ export function onTransferLeadership(state: RaftState, to: ServerId): StepResult
   return OK;
 }
 
-/** Once per drain, after the appends: sends TimeoutNow when the successor has the whole log. */
+/**
+ * Sends TimeoutNow once the successor has the whole log. Called once per drain, after the appends.
+ */
 export function advanceTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo === NO_SERVER) return;
   const peer = findPeer(leader, leader.transferTo);
@@ -46,14 +48,17 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
   // Everything must be committed, too, so that the outcome of all proposals is known before this
   // leader steps down.
   if (peer.match !== state.log.last || state.commit !== state.log.last) return;
-  // TimeoutNow was sent. If the successor has acknowledged a later heartbeat in this term, the
-  // message was lost, and is sent again.
+  // If TimeoutNow was sent already, and the successor has since acknowledged a later heartbeat in
+  // this term, then the message was lost and must be sent again.
   if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
   leader.transferRound = leader.round;
   state.outbox.push({ type: 'timeoutNow', from: state.id, to: peer.server, term: state.term });
 }
 
-/** Called with each tick of a leader. After the deadline it accepts proposals again. */
+/**
+ * Ends a transfer whose deadline has passed, so that the leader accepts proposals again. Called on
+ * each tick of a leader.
+ */
 export function expireTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo !== NO_SERVER && state.tick >= leader.transferDeadline) endTransfer(leader);
 }
@@ -70,7 +75,10 @@ function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): stri
   return isActive(state, peer) ? null : `server ${to} has not responded for an election timeout`;
 }
 
-/** The active voter with the longest log; among equals the one that was heard last. */
+/**
+ * Picks the active voter with the longest log. Among voters with equally long logs, it picks the
+ * voter that the leader has heard from most recently.
+ */
 function pickSuccessor(state: RaftState, leader: Leader): ServerId {
   let best: FollowerProgress | null = null;
   for (const peer of leader.peers) {

@@ -8,15 +8,16 @@ import { becomeFollower, castVote, restartTimer } from './roles.js';
 import type { RaftState } from './state.js';
 
 /**
- * Whether a candidate's log is at least as up to date as this one: the later last term wins, then
- * the longer log (paper section 5.4.1).
+ * Returns whether a candidate's log is at least as up to date as this server's log. The log with
+ * the later last term is more up to date. If the terms are equal, the longer log is (paper section
+ * 5.4.1).
  */
 export const isUpToDate = (state: RaftState, lastIndex: LogIndex, lastTerm: Term): boolean =>
   lastTerm > state.log.lastTerm || (lastTerm === state.log.lastTerm && lastIndex >= state.log.last);
 
 /**
- * Whether this server leads, or has heard from a leader within the minimum election
- * timeout. Then it ignores vote requests (end of paper section 6; thesis 4.2.3).
+ * Returns whether this server is the leader, or has heard from a leader within the minimum election
+ * timeout. In both cases the server ignores vote requests (end of paper section 6; thesis 4.2.3).
  */
 export const hasRecentLeader = (state: RaftState): boolean =>
   state.role.name === 'leader' ||
@@ -53,7 +54,10 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
   return OK;
 }
 
-/** The caller has adopted the term. The response waits until the vote is durable (trap A1). */
+/**
+ * Responds to a request for a vote. The caller has already adopted the request's term. The response
+ * is held back until the vote is durable (trap A1).
+ */
 export function onVoteRequest(state: RaftState, message: VoteRequest): StepResult {
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.

@@ -14,10 +14,10 @@ import type { AppendResponse, Message } from './message.js';
 import type { RaftState, WriteQueue } from './state.js';
 
 /**
- * The queue of writes (R1 to R4 in README.md). Changes are collected into one write, which the next
- * `drain` issues with the next number. Messages that depend on it wait until `persisted` reports
- * that number. They never wait for a term and index, which may belong to another entry by then
- * (trap A5).
+ * The queue of writes (R1 to R4 in README.md). The core collects changes into one write, which the
+ * next `drain` issues with the next sequence number. A message that depends on that write is held
+ * back until a `persisted` event reports the write's number. Messages never wait for a term and
+ * index instead, because those may belong to another entry by the time they are durable (trap A5).
  */
 
 export function createWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
@@ -61,8 +61,8 @@ export function writeTruncation(writes: WriteQueue, from: LogIndex): void {
 }
 
 /**
- * Makes a staged snapshot live. `kept` says whether later entries stay. If not, only the log up to
- * `commit` still counts as durable.
+ * Requests the write that makes a staged snapshot live. `kept` says whether the entries after the
+ * snapshot stay in the log. If they do not, the log counts as durable only up to `commit`.
  */
 export function writeSnapshot(
   writes: WriteQueue,
@@ -97,7 +97,7 @@ export function issueWrite(state: RaftState): WriteRequest | null {
   const seq = writes.nextSeq;
   let hardState: HardState | null = null;
   if (writes.hardDirty || writes.commitWritten !== state.commit) {
-    // A new commit index alone causes no write. It is added to the next one.
+    // A new commit index does not cause a write by itself. It is stored with the next write.
     const { term, vote, commit, repair } = state;
     hardState = repair === null ? { term, vote, commit } : { term, vote, commit, repair };
     writes.commitWritten = state.commit;
@@ -120,8 +120,9 @@ export function issueWrite(state: RaftState): WriteRequest | null {
 }
 
 /**
- * Called when all write requests up to `seq` are durable. Releases the messages that waited for
- * them, except those of an older term. Returns false if it was known.
+ * Called when all write requests up to `seq` are durable. Releases the messages that were waiting
+ * for those writes, except for messages from an older term. Returns false if the writes were
+ * already known to be durable.
  */
 export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   const { writes } = state;
@@ -159,7 +160,7 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
 export const hardStateDurable = (writes: WriteQueue): boolean =>
   writes.hardSeq <= writes.persistedSeq;
 
-/** The write that makes all changes so far durable. */
+/** Returns the number of the write that will make all changes so far durable. */
 const newestSeq = (writes: WriteQueue): WriteSeq =>
   writes.dirty ? writes.nextSeq : ((writes.nextSeq - 1) as WriteSeq);
 
@@ -217,7 +218,10 @@ function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
   else writes.held.splice(i, 0, { seq, message });
 }
 
-/** Ticks since the oldest pending write was issued, or 0 (trap A22). */
+/**
+ * Returns how many ticks ago the oldest pending write was issued, or 0 if no write is pending (trap
+ * A22).
+ */
 export const oldestWriteTicks = (state: RaftState): number =>
   state.writes.issued.length === 0
     ? 0

@@ -22,9 +22,10 @@ class DependencyResult(NamedTuple):
 
 
 class Context:
-    """The second argument of a handler. Threads may use it, but only until the handler returns.
+    """The second argument of a handler.
 
-    Its methods block. Those that wait for the cluster also have an awaitable form.
+    Other threads may use the context, but only until the handler returns. Its methods block. The
+    methods that wait for the cluster also have an awaitable form, such as `aresults`.
     """
 
     def __init__(self, attempt: Attempt) -> None:
@@ -89,7 +90,7 @@ class Context:
         self._attempt.send(self._attempt.encode("progress", "the progress", value=value, message=message))
 
     def get_checkpoint(self, name: str, default: Any = None) -> Any:
-        """The value that `set_checkpoint` has stored last, in any attempt of this task."""
+        """Returns the value that `set_checkpoint` stored last, in any attempt of this task."""
         return unpack(self._call(self._attempt.encode("getCheckpoint", "the checkpoint", name=name)), default)
 
     def set_checkpoint(self, name: str, value: Any) -> None:

@@ -9,7 +9,7 @@ class NonRetryableError(Exception):
 
 
 class SkipError(NonRetryableError):
-    """Ends the task as skipped, and also the tasks that need its success."""
+    """Ends the task as skipped. The tasks that need this task to succeed are skipped too."""
 
     code = "skipped"
 
@@ -18,10 +18,10 @@ class SkipError(NonRetryableError):
 
 
 class PostponeError(Exception):
-    """Runs the task again after `delay`, without using an attempt.
+    """Runs the task again after `delay`, without using up an attempt.
 
-    `delay` is a text such as "30s", a timedelta, or seconds. With `queue` or `group`, no task of
-    its queue or group starts until then.
+    `delay` is a string such as "30s", a timedelta, or a number of seconds. If you set `queue` or
+    `group`, no other task of the task's queue or group will start during the delay either.
     """
 
     def __init__(self, delay: str | float | timedelta, *, queue: bool = False, group: bool = False) -> None:
@@ -30,7 +30,10 @@ class PostponeError(Exception):
 
 
 class RetryAfterError(Exception):
-    """Fails the attempt, and replaces its backoff. The arguments are as for PostponeError."""
+    """Fails the attempt, and retries the task after `delay` instead of the usual backoff.
+
+    The arguments have the same meaning as for PostponeError.
+    """
 
     def __init__(
         self, message: str, delay: str | float | timedelta, *, queue: bool = False, group: bool = False
@@ -52,9 +55,9 @@ class StoppedError(BaseException):
 
 
 class StopTimeoutError(StoppedError, KeyboardInterrupt):
-    """Raised inside a handler that has ignored a timeout or cancel for its `stopTimeout`.
+    """Raised inside a handler that is still running `stopTimeout` after a timeout or cancel.
 
-    psycopg cancels a running query only for a KeyboardInterrupt.
+    This is a KeyboardInterrupt, because psycopg cancels a running query only for that exception.
     """
 
 

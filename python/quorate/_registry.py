@@ -49,10 +49,10 @@ def handler(function: _Handler, /) -> _Handler: ...
 @overload
 def handler(*, name: str | None = None, concurrency: int | None = None) -> Callable[[_Handler], _Handler]: ...
 def handler(function: Any = None, /, *, name: str | None = None, concurrency: int | None = None) -> Any:
-    """Offers a function of (input, context) to the cluster, by default under its own name.
+    """Registers a function of (input, context) as a handler, by default under its own name.
 
-    The function may be `async`, and returns JSON or bytes. `concurrency` is the most attempts of
-    it that one worker runs at once.
+    The function may be `async`, and must return JSON or bytes. `concurrency` limits how many
+    attempts of this handler one worker runs at once.
     """
 
     def register(function: _Handler) -> _Handler:
@@ -65,11 +65,14 @@ def handler(function: Any = None, /, *, name: str | None = None, concurrency: in
 
 
 def middleware(function: _Middleware, /) -> _Middleware:
-    """Wraps each attempt in a generator of (input, context). The first one declared is the outermost.
+    """Registers a generator of (input, context) that wraps each attempt of a handler.
 
-    As with `contextlib.contextmanager`, the handler runs at the only `yield`, which raises the
-    handler's exception. If the generator swallows that, the task succeeds with None. It runs in the
-    handler's thread or asyncio task. It may be `async` if all handlers are.
+    As with `contextlib.contextmanager`, the generator must yield exactly once. The handler runs at
+    the `yield`, and if the handler raises an exception, the `yield` raises it. If the generator
+    swallows that exception, the task succeeds with None.
+
+    The middleware that is declared first is the outermost. Middleware runs in the handler's thread
+    or asyncio task, and may be `async` if all handlers are.
     """
     import inspect
 
@@ -84,10 +87,11 @@ def middleware(function: _Middleware, /) -> _Middleware:
 
 
 def set_process_concurrency(tasks: int, /) -> None:
-    """Lets each process run this many tasks at once, from 1 to 10,000. Call it during the import.
+    """Lets each process run this many tasks at once, from 1 to 10,000.
 
-    Above 1, `async` handlers share one event loop, and the others run in threads. A crash then fails
-    all attempts of the process, and a blocking call in a coroutine stalls all coroutines.
+    Call this while your module is being imported. With a value above 1, `async` handlers share one
+    event loop, and other handlers run in threads. A crash will then fail all attempts in the
+    process, and a blocking call in one coroutine will stall all coroutines.
     """
     if type(tasks) is not int or not 1 <= tasks <= MAX_PROCESS_CONCURRENCY:
         raise ValueError(

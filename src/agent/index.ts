@@ -38,17 +38,19 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
 }
 
 /**
- * Starts a durable manager in a thread, and a worker for `handlers`. An empty `dataDir` becomes a
- * new cluster, or joins `initialCluster`. Resolves when tasks can run, so with `initialCluster` it
- * waits for a majority. A signal that would end the process first drains the worker, as for any
- * `Worker`. An application that listens to the signal calls `close` itself.
+ * Starts a durable manager in a thread, and a worker for `handlers`. If `dataDir` is empty, the
+ * agent creates a new cluster, or joins `initialCluster`. The call resolves when tasks can run, so
+ * with `initialCluster` it waits for a majority of the agents.
  *
- * If another `startAgent` of the same user has `dataDir`, this one joins it, and takes the manager
- * over when that one ends. Within one process they share a worker, and a newer handler replaces the
- * older of its name.
+ * If the process gets a signal that would end it, the worker is drained first, like any `Worker`.
+ * If your application listens to that signal, it must call `close` itself.
  *
- * @throws An error with a `code` of docs/reference/errors.md, such as storageLocked, invalidConfig or
- * addressInUse; the reason of `signal`. `dataDir` is free then.
+ * If another `startAgent` of the same user is already using `dataDir`, the new agent joins that
+ * agent, and takes over the manager when that agent ends. Agents within one process share a worker,
+ * and a newer handler replaces an older handler of the same name.
+ * @throws An error with a `code` from docs/reference/errors.md, such as storageLocked,
+ * invalidConfig or addressInUse; or the reason of `signal`. After an error, `dataDir` is free
+ * again.
  */
 export async function startAgent<HandlerMap extends Handlers = Handlers>(
   options: AgentOptions<HandlerMap>,

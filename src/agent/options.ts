@@ -9,7 +9,7 @@ import type { WorkerOptions } from '../worker/options.js';
 export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   /** The directory for all data, on a local disk. It is created if it is missing. */
   readonly dataDir: string;
-  /** The functions that tasks can run, as for `Worker`. Nothing else runs here. */
+  /** The functions that tasks can run, as for `Worker`. The agent runs no other kind of task. */
   readonly handlers?: HandlerMap | URL | readonly (Handlers | URL)[];
   /** The name of its manager and its node. The first start stores it. Default: the host name. */
   readonly name?: string | undefined;
@@ -23,9 +23,10 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   /** The admin token with which an empty `dataDir` joins `initialCluster`. */
   readonly token?: string | undefined;
   /**
-   * Further flags of `quorate manager`, in camel case and as text: `{ backupEvery: '1h', backupTo:
-   * '/backups' }`. TLS and tokens cannot be turned off. `dataDir` keeps the flags for backups and
-   * retention for agents that omit them, until one gives `false`.
+   * Further flags of `quorate manager`, with names in camel case and values as text: `{
+   * backupEvery: '1h', backupTo: '/backups' }`. TLS and tokens cannot be turned off. The flags for
+   * backups and retention are stored in `dataDir`, so they also apply to agents that omit them,
+   * until an agent sets them to `false`.
    */
   readonly manager?: { readonly [flag: string]: string | readonly string[] | boolean | undefined };
   /** Further options of its `Worker`. */
@@ -35,12 +36,15 @@ export interface AgentOptions<HandlerMap extends Handlers = Handlers> {
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ExternalLogger;
   /**
-   * Called if a handler blocks the event loop beyond `worker.maxBlock` or its task's timeout. It
-   * interrupts that handler, so only synchronous code has an effect, such as `process.exit(1)`. The
-   * error is logged in any case.
+   * Called if a handler blocks the event loop for longer than `worker.maxBlock` or its task's
+   * timeout. The callback interrupts the blocking handler, so only synchronous code has any effect,
+   * such as `process.exit(1)`. The error is logged in any case.
    */
   readonly onBlocked?: (error: Error) => void;
-  /** Ends a start that is still waiting, for example for other agents. No effect afterwards. */
+  /**
+   * Aborts a start that is still waiting, for example for other agents. Once the agent has started,
+   * the signal has no effect.
+   */
   readonly signal?: AbortSignal;
 }
 

@@ -12,13 +12,13 @@ export type BulkFilter<Name extends string = string> = ByHandler<
 
 /** The progress or result of `cancelTasks` or `retryTasks`. */
 export interface BulkResult {
-  /** How many tasks were selected. This includes those that no longer matched at their turn. */
+  /** How many tasks were selected, including tasks that no longer matched when their turn came. */
   readonly total: number;
   /** How many were retried, or cancelled. A cancelled task may still be stopping. */
   readonly changed: number;
   /** How many could not be changed, such as those of a full queue. */
   readonly rejectedCount: number;
-  /** The first 100 of those. */
+  /** The first 100 of the tasks that could not be changed, with their errors. */
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
 }
 

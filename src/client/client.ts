@@ -186,11 +186,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * A task with its options, attempts and result. With `wait` it resolves when the task has
-   * finished or the time is over, so check `state`.
-   *
-   * @throws QuorateError taskNotFound, also after its retention, or in a queue that the token
-   * cannot see.
+   * Returns a task with its options, attempts and result. With `wait`, the call resolves when the
+   * task has finished or when that time has passed, so check the task's `state`.
+   * @throws QuorateError taskNotFound. You also get this error if the task's retention has ended,
+   * or if the task is in a queue that the token cannot see.
    */
   async getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
     return this.caller.request(
@@ -201,8 +200,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The newest unfinished task with this unique key, or else the last finished one that is kept, or
-   * null. Keys belong to a queue, which by default has the name of the handler.
+   * Returns the newest unfinished task with this unique key. If there is none, it returns the last
+   * finished task with the key that is still kept, or else null. Keys are scoped to a queue, and a
+   * task's queue is named after its handler by default.
    */
   async getTaskByKey(queue: string, key: string): Promise<TaskView | null> {
     const filter = requireValues('getTaskByKey', { queue, key });
@@ -223,7 +223,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#waiter.waitFor(id, options);
   }
 
-  /** Like waitFor, but follows a `coalesce` task to the tasks that replace it. */
+  /** Like waitFor, but if a `coalesce` task is replaced, it waits for the replacement instead. */
   async waitForLatest(id: string, options: Omit<WaitOptions, 'timeout'> = {}): Promise<TaskView> {
     let task = await this.waitFor(id, options);
     for (let next = getSuccessor(task); next !== null; next = getSuccessor(task))
@@ -232,8 +232,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * All matching tasks, or the first `limit` of them. With `for await`, a task that finishes
-   * meanwhile can come twice. `onProgress` gets the time of the last task scanned.
+   * Lists all matching tasks, or the first `limit` of them. With `for await`, a task that finishes
+   * while you iterate can appear twice. `onProgress` is called with the time of the last task that
+   * was scanned.
    */
   listTasks(
     filter: TaskFilter<Name> = {},
@@ -263,15 +264,20 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     }
   }
 
-  /** One request of a search: the matches that a manager finds in a few milliseconds, maybe none. */
+  /**
+   * Makes a single request of a search. The page has the matches that a manager finds within a few
+   * milliseconds, so it can be empty even though more tasks match.
+   */
   scanTasks(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
     return this.caller.request('listTasks', { query: toQuery(filter) });
   }
 
   /**
-   * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true }))
-   * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
-   * task is finished. A reader that is too slow learns how many bytes it has missed. `since` leaves
+   * Streams the output of a task: `for await (const { stream, bytes } of client.logs(id, { follow:
+   * true })) process[stream].write(bytes)`.
+   *
+   * With `follow`, the stream continues across failovers and attempts until the task is finished.
+   * If you read too slowly, the next chunk tells you how many bytes you have missed. `since` leaves
    * out older lines, and `timestamps` gives each chunk the `time` at which it arrived.
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogChunk, void, undefined> {
@@ -293,10 +299,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Why a task does not run: a `summary`, what would `unblock` it, its `position` in its queue, and
-   * for each node whether it fits or why not. Also works for a workflow, and for a task that runs
-   * or has finished.
-   *
+   * Explains why a task is not running. The result has a `summary`, what would `unblock` the task,
+   * the task's `position` in its queue, and for each node whether the task fits there or why it
+   * does not. You can also explain a workflow, or a task that is running or has finished.
    * @throws QuorateError taskNotFound.
    */
   explain(id: string): Promise<Explanation> {
@@ -304,12 +309,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Cancels a task; a string is the reason. A running task ends when its code has stopped. With
-   * `force` it ends at once, and releases its slots, key and limits even if the code still runs.
-   * Without it, a handler that has begun its steps runs on until it has undone its work.
+   * Cancels a task. If you pass a string as the second argument, it is stored as the reason.
    *
-   * @throws QuorateError taskNotFound; taskFinished if it has succeeded or failed. To cancel a task
-   * twice is no error.
+   * A running task ends when its code has stopped, and a handler that has begun its steps keeps
+   * running until it has undone its work. With `force`, the task ends at once instead, and releases
+   * its slots, key and limits even if its code is still running.
+   * @throws QuorateError taskNotFound; taskFinished if the task has already succeeded or failed.
+   * Cancelling a task twice is not an error.
    */
   async cancel(
     id: string,
@@ -328,12 +334,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Cancels the unfinished tasks that match, with the options of `cancel`. The leader does that in
-   * slices, each task before those for which it waits, and leaves later submits alone. The call
-   * continues after a failover.
-   *
-   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field; for all
-   * tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call for the rest.
+   * Cancels the unfinished tasks that match the filter. The options are the same as for `cancel`.
+   * The leader works in slices, and cancels each task before the tasks that it waits for. Tasks
+   * that are submitted later are not affected. The call continues after a failover.
+   * @throws QuorateError invalidRequest if the filter is empty or has an undefined field. To cancel
+   * all tasks, use `{ state: 'unfinished' }`. After any other error, repeat the call to cancel the
+   * remaining tasks.
    */
   async cancelTasks(
     filter: BulkFilter<Name>,
@@ -350,12 +356,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Reruns a failed or cancelled task with all its attempts, or ends a pending task's backoff. Of a
-   * workflow or array it reruns what did not succeed. The response names the tasks that ended
-   * because of it, and `dependents: true` reruns those too. A handler continues after its finished
-   * steps; with `fresh: true` it loses its steps, checkpoints and signals, and gets new
-   * idempotency keys, so its effects repeat.
+   * Runs a failed or cancelled task again, with all of its attempts restored. For a pending task,
+   * it ends the backoff. For a workflow or array, it reruns the tasks that did not succeed.
    *
+   * The response lists the tasks that ended because of this task. Pass `dependents: true` to rerun
+   * those tasks too.
+   *
+   * A handler continues after the steps that it has finished. With `fresh: true`, the handler loses
+   * its steps, checkpoints and signals and gets new idempotency keys, so its side effects will
+   * happen again.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
@@ -376,10 +385,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that comes early is
-   * kept, and each wait takes the oldest unused one of its name. Each call sends one signal, unless
-   * an earlier call for this task and name had the same `requestId`.
-   *
+   * Sends a JSON value or a Uint8Array to a handler's `waitForSignal`. A signal that arrives early
+   * is kept, and each wait takes the oldest unused signal with the name that it waits for. Each
+   * call sends a new signal, unless an earlier call for this task and name had the same
+   * `requestId`.
    * @throws QuorateError taskNotFound; taskFinished if it has ended without this signal;
    * invalidRequest if it runs no handler, or has no room for the value; stateFull.
    */
@@ -409,8 +418,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The steps and waits of a handler's task, oldest first, then its values and unused signals.
-   *
+   * Lists the steps and waits of a handler's task, oldest first, followed by the task's stored
+   * values and unused signals.
    * @throws QuorateError taskNotFound.
    */
   listCheckpoints(id: string): List<CheckpointView> {
@@ -421,12 +430,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Groups the failed tasks by their error. Reads the newest first, and stops at the end of the
-   * page that reaches `maxTasks` (default 20,000). `listTasks({ fingerprint })` lists those of a group.
+   * Groups the failed tasks by their error. The newest tasks are read first, and the search stops
+   * at the end of the page that reaches `maxTasks` (default 20,000). To list the tasks of a group,
+   * call `listTasks({ fingerprint })`.
    *
-   * With `state: 'retrying'`, it groups the latest errors of the tasks that wait for a retry instead.
-   * `since`, `until` and `nodeId` then apply to that failure, and
-   * `listTasks({ state: 'retrying', fingerprint })` lists the tasks of a group.
+   * With `state: 'retrying'`, the call groups the tasks that wait for a retry instead, each by its
+   * latest error. `since`, `until` and `nodeId` then apply to that latest failure, and `listTasks({
+   * state: 'retrying', fingerprint })` lists the tasks of a group.
    */
   async getErrorGroups(
     filter: FailureFilter<Name> = {},
@@ -447,13 +457,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Retries the failed and cancelled tasks that match, with the options of `retry`. The leader
-   * retries each once, in the order of their submits. A task that it refuses does not stop the
-   * others. The call continues after a failover. For an error group, give its `fingerprint` and
-   * `dependents: true`.
-   *
+   * Retries the failed and cancelled tasks that match the filter. The options are the same as for
+   * `retry`. The leader retries each task once, in the order of submission. If the leader refuses a
+   * task, it still retries the others. The call continues after a failover. To retry an error
+   * group, pass the group's `fingerprint` and `dependents: true`.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
-   * more than 500,000 tasks. After any other error, repeat the call for the rest.
+   * more than 500,000 tasks. After any other error, repeat the call to retry the remaining tasks.
    */
   async retryTasks(
     filter: BulkFilter<Name>,
@@ -516,9 +525,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Creates or changes services, queues and schedules, and returns what differed. The manifest is
-   * stored whole or not at all. It does not wait for rollouts: see `services.waitFor`.
-   *
+   * Creates or changes services, queues and schedules, and returns the differences. Either the
+   * whole manifest is stored, or none of it. The call does not wait for rollouts; use
+   * `services.waitFor` for that.
    * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
    * ownerConflict, serviceConflict, upgradeUnfinished, stateFull.
    */
@@ -530,12 +539,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The events of the cluster: `for await (const event of client.events({ after }))`. None is
-   * missing or comes twice, also after a failover. To continue after a restart or in another
-   * client, give the `cursor` of the last event as `after`.
-   *
-   * @throws CompactedError if the events after that cursor have been deleted. Its `cursor` is the
-   * oldest one that works.
+   * Streams the events of the cluster: `for await (const event of client.events({ after }))`. No
+   * event is missed or delivered twice, even across a failover. To continue after a restart or in
+   * another client, pass the `cursor` of the last event as `after`.
+   * @throws CompactedError if the events after that cursor have been deleted. The error's `cursor`
+   * is the oldest cursor that still works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
     return follow(this.caller.context, toQuery(options), this.caller.timeoutMs);
@@ -558,7 +566,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.#batcher.stats;
   }
 
-  /** The last status of each manager while the client searches for a leader, otherwise null. */
+  /**
+   * While the client is searching for a leader, the last status of each manager. Otherwise null.
+   */
   get withoutLeader(): string | null {
     return this.caller.context.managers.searching ? this.caller.context.managers.summary() : null;
   }

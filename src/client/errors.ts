@@ -21,7 +21,10 @@ export const toRejectedResult = (
   error: NonNullable<SubmitResult['error']>,
 ): SubmitResult => ({ id, state: null, existing: false, revision: 0, error });
 
-/** Some tasks of a submitMany() were rejected, the others accepted. `code` is the first error's. */
+/**
+ * Some tasks of a submitMany() were rejected, and the other tasks were accepted. `code` is the code
+ * of the first error.
+ */
 export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
@@ -45,8 +48,8 @@ export class TasksRejectedError extends QuorateError {
 shareAcrossCopies(TasksRejectedError, 'TasksRejectedError');
 
 /**
- * A task failed or was cancelled. Has the message, `code` and `cause` of the error that its handler
- * threw. The stack begins with that of the handler.
+ * A task failed or was cancelled. This error has the message, `code` and `cause` of the error that
+ * the handler threw, and its stack begins with the handler's stack.
  */
 export class TaskFailedError extends Error {
   /** The code of the handler's error, or else `failed`, `timedOut`, `lost` or `cancelled`. */

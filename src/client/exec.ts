@@ -5,7 +5,10 @@ import type { Caller } from './caller.js';
 import { checkOptions } from './check-options.js';
 import { pause } from './retry.js';
 
-/** Where output goes, such as a stream of Node.js. The command waits for it, and never ends it. */
+/**
+ * A destination for output, such as a Node.js stream. The command waits while the writer is busy.
+ * The writer is not closed when the command ends.
+ */
 export interface ExecWriter {
   /** Must call `done` when it can take more, or with an error, which kills the command. */
   write(bytes: Uint8Array, done: (error?: Error | null) => void): unknown;
@@ -13,13 +16,16 @@ export interface ExecWriter {
 
 /** The options of `services.exec`. */
 export interface ExecOptions {
-  /** Default: the newest healthy instance, or else one that runs. */
+  /**
+   * The instance to run the command in. Default: the newest healthy instance, or else an instance
+   * that is running.
+   */
   readonly instanceId?: string | undefined;
   /** The input, such as a stream. If it throws, the command is killed. Default: an empty input. */
   readonly stdin?: string | Uint8Array | AsyncIterable<string | Uint8Array> | undefined;
-  /** Default: it is returned as text, up to 16 MiB. */
+  /** Where to write the command's stdout. By default, up to 16 MiB of it is returned as text. */
   readonly stdout?: ExecWriter | undefined;
-  /** Default: as for `stdout`. */
+  /** Where to write the command's stderr. The default is the same as for `stdout`. */
   readonly stderr?: ExecWriter | undefined;
   /** Gives a command in a container a terminal of this size. All its output is then stdout. */
   readonly terminal?: TerminalSize | undefined;
@@ -33,7 +39,10 @@ export interface ExecOptions {
 export interface ExecResult {
   /** The instance in which it ran. */
   readonly instanceId: string;
-  /** 128 + N after the signal N. 126 or 127 if the program could not be started. */
+  /**
+   * The command's exit code. It is 128 + N if the signal N ended the command, and 126 or 127 if the
+   * program could not be started.
+   */
   readonly exitCode: number;
   /** The output as UTF-8. Empty if the option `stdout` has taken it. */
   readonly stdout: string;

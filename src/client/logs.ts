@@ -42,17 +42,22 @@ export interface LogChunk {
   readonly time?: number | null;
   /** The number of the attempt, from 1. */
   readonly attempt: number;
-  /** The fencing token of the attempt. Unlike its number, it never repeats. */
+  /** The fencing token of the attempt. Unlike the attempt's number, an epoch never repeats. */
   readonly epoch: number;
   /** The node of the attempt, or null if the task has had none. */
   readonly nodeId: string | null;
-  /** Set if the same attempt has written output before a wait, under an earlier epoch. */
+  /**
+   * Set if the same attempt already wrote output under an earlier epoch, before its handler waited.
+   */
   readonly continues?: true;
-  /** How many bytes before these are lost, because this reader was too slow or started too late. */
+  /**
+   * How many bytes were lost just before this chunk, because the reader was too slow or started too
+   * late.
+   */
   readonly skipped: number;
   /** Why a part of the output may be missing, or null. */
   readonly missing: string | null;
-  /** The position after this chunk, for `after`. Also works in another client. */
+  /** The position after this chunk. Pass it as `after` to continue, even in another client. */
   readonly next: LogOffset;
 }
 

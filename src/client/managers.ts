@@ -64,7 +64,7 @@ interface Waiter {
 
 /** An address of a manager is not valid. */
 export class AddressError extends TypeError {
-  /** A stable code, as a QuorateError has. */
+  /** A stable code that programs can check, like the `code` of a QuorateError. */
   readonly code = 'invalidConfig';
 }
 shareAcrossCopies(AddressError, 'AddressError');

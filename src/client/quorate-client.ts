@@ -38,8 +38,9 @@ import { types } from 'node:util';
 import { getOrderKey, GroupOrder } from './group-order.js';
 
 /**
- * Wraps the submit of each task, which has its id by then. `next` submits the task or a changed
- * copy, and rejects if the cluster does.
+ * A function that wraps the submit of each task. The task already has its id at that point. Call
+ * `next` with the task or with a changed copy to submit it. `next` rejects if the cluster rejects
+ * the task.
  */
 export type ClientMiddleware = (
   task: TaskWithId,
@@ -51,11 +52,16 @@ export interface QuorateClientOptions<HandlerMap extends Handlers = Handlers>
   extends Omit<ClientOptions, 'transport'> {
   /** The workers' handlers (`defineHandlers`), to validate inputs before they are sent. */
   readonly handlers?: HandlerMap;
-  /** A transport that close() does not close. Default: the client's own HTTP connections. */
+  /**
+   * Your own transport, which close() will leave open. Default: the client's own HTTP connections.
+   */
   readonly transport?: UnaryTransport;
   /** The token, if the managers require one: `quorate tokens create`. Ignored with `transport`. */
   readonly token?: string | undefined;
-  /** Runs for each task of `submit`, `submitMany`, `run` and workflows. The first is the outermost. */
+  /**
+   * Middleware that runs for each task of `submit`, `submitMany`, `run` and workflows. The first
+   * middleware in the list is the outermost.
+   */
   readonly middleware?: readonly ClientMiddleware[];
 }
 
@@ -79,14 +85,18 @@ export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'work
   Omit<ScheduledTask, 'run'>;
 
 /**
- * The client for programs. It has its own HTTP connections, and gives an id to tasks without one.
- * `QuorateClient<typeof handlers>` knows the handlers of the workers: an unknown name or a wrong
- * input does not compile, and results have their types. `Run` follows from `HandlerMap`. It is a
- * parameter so that a typed client can be passed as a plain `QuorateClient`.
+ * The client that your program uses to talk to a cluster. The client has its own HTTP connections,
+ * and generates an id for each task that you submit without an id.
  *
- * Methods name their own errors. Each call can also reject with a QuorateError `invalidRequest`,
- * `permissionDenied`, `tokenMissing` or `tokenInvalid`; after `requestTimeout` with `noLeader` or
- * `overloaded`, or for a write with `outcomeUnknown`; and after `close()` with `shuttingDown`.
+ * `QuorateClient<typeof handlers>` knows the handlers of your workers, so an unknown handler name
+ * or a wrong input will not compile, and results are typed. The type parameter `Run` is derived
+ * from `HandlerMap`. It only exists so that you can pass a typed client as a plain `QuorateClient`.
+ *
+ * Each method lists its own errors. In addition, any call can reject with a QuorateError that has
+ * the code `invalidRequest`, `permissionDenied`, `tokenMissing` or `tokenInvalid`. When
+ * `requestTimeout` has passed, a call rejects with `noLeader` or `overloaded`, or with
+ * `outcomeUnknown` if it is a write that may have been carried out. After `close()`, calls reject
+ * with `shuttingDown`.
  */
 export class QuorateClient<
   HandlerMap extends Handlers = Handlers,
@@ -110,8 +120,7 @@ export class QuorateClient<
   #idSeq = 0;
 
   /**
-   * Opens no connection before the first call.
-   *
+   * Creates the client. No connection is opened until the first call.
    * @throws AddressError if a manager is not a base URL; QuorateError invalidRequest for an unknown
    * option or an invalid duration.
    */
@@ -134,15 +143,14 @@ export class QuorateClient<
   }
 
   /**
-   * Submits one task. Resolves when it is committed. A task without an id gets a UUID v7, so that a
-   * repeated request is the same task. Concurrent calls share a request, but each has its own
-   * outcome.
-   *
+   * Submits one task, and resolves when the cluster has committed it. A task without an id gets a
+   * UUID v7, so that a repeated request cannot create a second task. Concurrent calls are batched
+   * into one request, but each call has its own outcome.
    * @throws QuorateError invalidRequest, taskConflict, stateFull, overloaded, noLeader, or
    * outcomeUnknown (submit again with the same id); InvalidInputError.
    */
   override submit(task: RequestOf<Run>): Promise<SubmitResult>;
-  /** The same for a handler: `submit('resize', { path }, { delay: '1m' })`. */
+  /** Submits a task that runs a handler: `submit('resize', { path }, { delay: '1m' })`. */
   override submit<Name extends NameOf<HandlerMap>>(
     name: Name,
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions>
@@ -159,9 +167,10 @@ export class QuorateClient<
   }
 
   /**
-   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
-   * if some were rejected, or if the outcome of some is unknown. Then it is safe to submit them
-   * again with the same ids, so give ids to tasks that must not get lost.
+   * Submits tasks in order, and resolves with one result for each task. Rejects with a
+   * TasksRejectedError if some tasks were rejected, or if the outcome of some is unknown. You can
+   * then safely submit the tasks again with the same ids, so give your own ids to tasks that must
+   * not get lost.
    */
   override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]>;
   override async submitMany(
@@ -202,13 +211,15 @@ export class QuorateClient<
   }
 
   /**
-   * Runs a handler on a worker: submits a task, waits for its end, and resolves with the result of
-   * the handler. If `signal` aborts, the task is cancelled, unless this call has joined it by its
-   * id or unique key, or it is a `coalesce` task. Once the task is submitted, `run` keeps waiting
-   * through an outage of any length, so pass a `signal` if you need a limit.
+   * Runs a handler on a worker and resolves with the handler's result. The call submits a task, and
+   * waits until the task has ended.
    *
-   * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and
-   * waitFor() throw. A QuorateError has the id of the task in `taskId`.
+   * If `signal` aborts, the task is cancelled. There are two exceptions: a task that already
+   * existed, which this call joined by its id or unique key, and a `coalesce` task. Once the task
+   * is submitted, `run` keeps waiting through an outage of any length, so pass a `signal` if you
+   * need a time limit.
+   * @throws TaskFailedError with the error that the handler threw; the signal's reason; and any
+   * error of submit() and waitFor(). A QuorateError has the id of the task in `taskId`.
    */
   async run<Name extends NameOf<HandlerMap>>(
     name: Name,
@@ -262,7 +273,10 @@ export class QuorateClient<
     });
   }
 
-  /** Begins a graph of tasks. Nothing is sent before its `submit()`. Default id: a UUID v7. */
+  /**
+   * Starts building a workflow, which is a graph of tasks. Nothing is sent until you call the
+   * workflow's `submit()`. The id defaults to a UUID v7.
+   */
   workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Run> {
     checkOptions('workflow', options, {
       dependsOn: true,

@@ -130,18 +130,25 @@ function rejectCrashLoop(service: ServiceView): void {
 export interface ApplyOptions {
   /** Only returns what would change. */
   readonly dryRun?: boolean | undefined;
-  /** Removes the services and schedules that have left the application, but never a volume. */
+  /**
+   * Removes the services and schedules that are no longer in the application's manifest. Volumes
+   * are never removed.
+   */
   readonly prune?: boolean | undefined;
   /**
-   * For a name that exists outside of all applications: true takes it over, and false creates a new
-   * one beside it. By default the manifest is refused.
+   * What to do if something with the same name already exists and belongs to no application. With
+   * true, the application takes it over. With false, the application creates its own beside it. By
+   * default, the manifest is refused.
    */
   readonly adopt?: boolean | undefined;
-  /** Changes a service with a volume even if another manifest without a name has applied it. */
+  /**
+   * Allows changing a service that has a volume, even if the service was applied from another
+   * manifest without a name.
+   */
   readonly replace?: boolean | undefined;
   /**
-   * Tells this manifest from others without a name, so that it can change its services with volumes
-   * without `replace`. `quorate apply` gives the path of its file.
+   * Identifies this manifest among the manifests without a name, so that it can change its own
+   * services with volumes without `replace`. `quorate apply` passes the path of the file.
    */
   readonly source?: string | undefined;
 }

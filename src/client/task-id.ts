@@ -1,9 +1,9 @@
 import { QuorateError } from '../protocol/errors.js';
 
 /**
- * Turns any key, such as the `idempotencyKey` of a step, into the `id` of a task or workflow, so that
- * a repeated submit runs nothing. It is the first 32 hexadecimal digits of the key's SHA-256.
- *
+ * Turns any key, such as the `idempotencyKey` of a step, into an `id` for a task or workflow, so
+ * that repeating the submit will not run the work twice. The id is the first 32 hexadecimal digits
+ * of the key's SHA-256.
  * @throws QuorateError invalidRequest if the key is empty, or not a string.
  */
 export function toTaskId(key: string): string {

@@ -26,7 +26,10 @@ import { decodeToValues } from '../shared/payload.js';
 export interface HttpTransportOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
   readonly maxConnections?: number;
-  /** The same for long polls (`wait`), which must not block short calls (default 256). */
+  /**
+   * The most connections to each manager for long polls (`wait`). They have their own limit so that
+   * they cannot block short calls (default 256).
+   */
   readonly maxPollConnections?: number;
   /** Such as `'2s'`, or milliseconds. Default: 2 s, and then 9 s for the TLS handshake. */
   readonly connectTimeout?: number | string;
@@ -41,8 +44,8 @@ export interface HttpTransportOptions {
   /** Which CAs to trust for https. Default: the one that the token names, else those of Node.js. */
   readonly trust?: Trust;
   /**
-   * Converts a number in an input or result that a double would change, from its text. By default
-   * an integer becomes a bigint, and any other number is rounded.
+   * Converts the text of a number in an input or result, if a double cannot represent that number
+   * exactly. By default, such an integer becomes a bigint, and any other number is rounded.
    */
   readonly parseNumber?: NumberParser;
   /** For Quorate's own use: replaces the payloads in a response. Default: by their values. */

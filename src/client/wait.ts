@@ -28,13 +28,16 @@ export interface WaitOptions {
   readonly signal?: AbortSignal | undefined;
   /** `'30s'`, or milliseconds. Default: no limit. */
   readonly timeout?: number | string;
-  /** Called when the task's progress changes. Of rapid updates, only the latest may arrive. */
+  /**
+   * Called when the task's progress changes. If updates follow each other quickly, you may only
+   * receive the latest.
+   */
   readonly onProgress?: ((progress: Progress) => void) | undefined;
 }
 
 /** The task did not finish within the caller's timeout. The task itself continues. */
 export class WaitTimeoutError extends Error {
-  /** A stable code, as a QuorateError has. */
+  /** A stable code that programs can check, like the `code` of a QuorateError. */
   readonly code = 'waitTimeout';
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;

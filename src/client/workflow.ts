@@ -10,14 +10,18 @@ import type { WaitOptions } from './wait.js';
 /** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
 type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;
 /**
- * What must end first: a handle, a workflow or an id. `on` is how it must end (default
- * `succeeded`). With `results: false` its result is not passed on.
+ * Something that must end before a task starts: a task's handle, a workflow or an id. `on` says how
+ * the dependency must end (default `succeeded`). With `results: false`, the dependency's result is
+ * not passed to the task.
  */
 export type WorkflowDependency =
   | Target
   | { readonly task: Target; readonly on?: Condition; readonly results?: boolean };
 
-/** The options of a task in a workflow. `id` is its name there; default: HANDLER-NUMBER. */
+/**
+ * The options of a task in a workflow. `id` is the task's name within the workflow, and defaults to
+ * HANDLER-NUMBER.
+ */
 export type WorkflowTaskOptions = Omit<RequestOf<never>, 'run' | 'dependsOn'> & {
   readonly dependsOn?: readonly WorkflowDependency[];
 };
@@ -30,9 +34,15 @@ export interface WorkflowOptions {
   readonly labels?: { readonly [name: string]: string };
   /** Values that all its tasks get: programs as variables, and handlers in `context.parameters`. */
   readonly parameters?: { readonly [name: string]: string };
-  /** One workflow with this key runs at a time. With `replace` or `coalesce`, the newest is next. */
+  /**
+   * Only one workflow with this key runs at a time. With `replace` or `coalesce`, the newest
+   * workflow runs next.
+   */
   readonly unique?: NonNullable<TaskRequest['unique']>;
-  /** The first failure cancels the other tasks, except those that are meant for failures. */
+  /**
+   * When the first task fails, the other tasks are cancelled, except for the tasks that are meant
+   * to run after a failure.
+   */
   readonly failFast?: boolean;
 }
 
@@ -72,10 +82,10 @@ export class TaskHandle<Result = unknown> {
   }
 
   /**
-   * Waits for the task, and resolves with what its handler returned. Submit the workflow first.
-   *
-   * @throws TaskFailedError, whose `task.causedBy` is the root cause if that is another task; and
-   * what `waitFor` throws.
+   * Waits for the task, and resolves with the value that its handler returned. Submit the workflow
+   * first.
+   * @throws TaskFailedError if the task did not succeed. If another task was the root cause,
+   * `task.causedBy` names it. Also throws any error of `waitFor`.
    */
   async result(options?: WaitOptions): Promise<Result> {
     const task = await this.#client.waitFor(this.id, options);
@@ -102,7 +112,10 @@ export class Workflow<
     this.#options = options;
   }
 
-  /** Its tasks have the ids `ID:NAME`. If its submit joins another workflow, it is the id of that. */
+  /**
+   * The id of the workflow. Its tasks have the ids `ID:NAME`. If the submit joins an existing
+   * workflow, this becomes the id of the existing workflow.
+   */
   get id(): string {
     return this.#id;
   }
@@ -113,13 +126,13 @@ export class Workflow<
    * @throws QuorateError invalidRequest after `submit()`.
    */
   add(task: WorkflowTaskOptions & { readonly run: Run }): TaskHandle<unknown>;
-  /** The same for an array, which runs a handler once for each index of `array`. */
+  /** Adds an array, which runs a handler once for each index of `array`. */
   add<Name extends NameOf<HandlerMap>>(
     name: Name,
     input: InputOf<HandlerMap, Name>,
     options: WorkflowTaskOptions & { readonly array: NonNullable<TaskRequest['array']> },
   ): TaskHandle<unknown>;
-  /** The same for a handler: `add('resize', { path }, { dependsOn: [download] })`. */
+  /** Adds a task that runs a handler: `add('resize', { path }, { dependsOn: [download] })`. */
   add<Name extends NameOf<HandlerMap>>(
     name: Name,
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, WorkflowTaskOptions>
@@ -145,8 +158,8 @@ export class Workflow<
   }
 
   /**
-   * Adds an array that runs a handler once for each input, which must be JSON. An empty one succeeds at once.
-   *
+   * Adds an array that runs a handler once for each input. The inputs must be JSON. An array
+   * without inputs succeeds at once.
    * @throws QuorateError invalidRequest after `submit()`.
    */
   addEach<Name extends NameOf<HandlerMap>>(
@@ -170,7 +183,10 @@ export class Workflow<
     return { ...options, ...this.#toDependsOn(dependsOn), tasks } as WorkflowOf<Run>;
   }
 
-  /** Stores all tasks, or none. It is safe to repeat. Throws as `workflows.submit` does. */
+  /**
+   * Submits the workflow. Either all of its tasks are stored or none, and the call is safe to
+   * repeat. Throws the same errors as `workflows.submit`.
+   */
   async submit(): Promise<SubmittedWorkflow> {
     this.#isSubmitted = true;
     const view = await this.#client.workflows.submit({ ...this.definition, id: this.id } as never);
@@ -178,23 +194,29 @@ export class Workflow<
     return view;
   }
 
-  /** Its state and counts. */
+  /** Returns the state of the workflow, and the counts of its tasks. */
   get(): Promise<WorkflowView> {
     return this.#client.workflows.get(this.id);
   }
 
-  /** Resolves when all its tasks have ended, in whatever way. Throws as `waitFor` does. */
+  /**
+   * Resolves when all tasks of the workflow have ended, whether or not they succeeded. Throws the
+   * same errors as `waitFor`.
+   */
   async wait(options?: Omit<WaitOptions, 'onProgress'>): Promise<WorkflowView> {
     await this.#client.waitFor(this.id, options);
     return this.get();
   }
 
-  /** Cancels its unfinished tasks, but without `force` not those with the condition `always`. */
+  /**
+   * Cancels the unfinished tasks of the workflow. Tasks with the condition `always` are only
+   * cancelled with `force`.
+   */
   async cancel(options?: { readonly reason?: string; readonly force?: boolean }): Promise<void> {
     await this.#client.cancel(this.id, options);
   }
 
-  /** Runs again what has failed or was cancelled, and what follows that. */
+  /** Reruns the tasks that failed or were cancelled, and the tasks that follow them. */
   async retry(): Promise<void> {
     await this.#client.retry(this.id);
   }

@@ -23,7 +23,7 @@ export interface ErrorGroup {
   sample: string;
   /** The newest error with its causes and their stacks, as text. */
   stack: string;
-  /** The same as fields, like `result.errors` of its task. */
+  /** The newest error and its causes as structured data, like `result.errors` of the task. */
   errors: readonly SerializedError[];
   /** The last lines that the newest task wrote, if it ran a program or container. */
   output: string;

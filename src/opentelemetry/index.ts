@@ -16,7 +16,10 @@ import type { StoppedError } from '../worker/executors/errors.js';
 import type { Middleware } from '../worker/executors/handler/middleware.js';
 import type { HandlerContext } from '../worker/index.js';
 
-/** Client middleware: a producer span for each task, whose context goes into its `headers`. */
+/**
+ * Returns client middleware that creates a producer span for each task, and puts the span's context
+ * into the task's `headers`.
+ */
 export function traceSubmits(): ClientMiddleware {
   return (task, next) => {
     const name = task.run.type === 'handler' ? task.run.name : task.run.type;
@@ -39,9 +42,10 @@ export function traceSubmits(): ClientMiddleware {
 }
 
 /**
- * Handler middleware: a consumer span for each attempt, as `context.span`. Its parent is the
- * submit. A task without a trace, such as the run of a schedule, begins a new one. Each try of a
- * step has a span, and children continue the trace.
+ * Returns handler middleware that creates a consumer span for each attempt, available as
+ * `context.span`. The span's parent is the span of the submit. A task without a trace, such as the
+ * run of a schedule, begins a new trace. Each try of a step gets its own span, and child tasks
+ * continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
   return (_input, given, next) => {

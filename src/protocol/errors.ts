@@ -147,7 +147,9 @@ export function problem(code: ErrorCode, detail: string, retryAfterMs?: number):
 
 /** An error with a stable code. API handlers throw it, and the client rethrows it. */
 export class QuorateError extends Error {
-  /** What happened, for programs. Unlike the message, it does not change between releases. */
+  /**
+   * The code that programs should check. Unlike the message, it does not change between releases.
+   */
   readonly code: ErrorCode;
   /** After how many milliseconds the same call may succeed, or null if the manager did not say. */
   readonly retryAfterMs: number | null;
@@ -156,14 +158,17 @@ export class QuorateError extends Error {
    * the name of a parameter. Null if the error is not about a field of the request.
    */
   readonly path: readonly (string | number)[] | null;
-  /** What is wrong with the field at `path`, without its name. Without a path, the message. */
+  /**
+   * What is wrong with the field at `path`, without the field's name. If there is no path, this is
+   * the same as the message.
+   */
   readonly reason: string;
   /**
-   * The id of the task, if the error comes from `submit`, `run` or `waitFor`. Otherwise null. Pass it
-   * to `waitFor`, or submit again with this `id`: neither can create a second task.
+   * The id of the task, if the error comes from `submit`, `run` or `waitFor`. Otherwise null. You
+   * can pass the id to `waitFor`, or submit again with this `id`. Neither can create a second task.
    */
   readonly taskId: string | null;
-  /** `detail` becomes the message: what happened to which thing, and what to do. */
+  /** `detail` becomes the message. It should say what happened to which thing, and what to do. */
   constructor(
     code: ErrorCode,
     detail: string,

@@ -8,7 +8,7 @@ import { shareAcrossCopies } from '../model/shared-class.js';
 export interface DependencyResult<Value = unknown> {
   /** The id of the task. */
   readonly id: string;
-  /** Unfinished if it is being retried. */
+  /** The state of the task. It is an unfinished state if the task is being retried. */
   readonly state: TaskState;
   /** What its handler returned; null unless it succeeded. */
   readonly value: Value;
@@ -23,8 +23,9 @@ export interface DependencyResult<Value = unknown> {
 /** The argument of a step's body. */
 export interface StepContext {
   /**
-   * The same in every run of the body, until the task starts afresh. For systems that drop repeats.
-   * To submit a task once, give it the id `toTaskId(idempotencyKey)`.
+   * A key for systems that drop repeated requests. The key is the same each time the body runs,
+   * until the task starts afresh. To submit a task only once from a step, give that task the id
+   * `toTaskId(idempotencyKey)`.
    */
   readonly idempotencyKey: string;
   /** 1 for the first try of this step. A try whose worker was lost does not count. */
@@ -36,8 +37,9 @@ export interface StepContext {
 /** How a step is retried. The defaults are the options of its task. */
 export interface StepOptions {
   /**
-   * How many tries may fail or time out before the handler gets the error. With 1, an interrupted try is not
-   * repeated either: the step throws an error with the code `stepInterrupted`.
+   * How many tries may fail or time out before the handler gets the error. With 1, a try that was
+   * interrupted is not repeated either, and the step throws an error with the code
+   * `stepInterrupted`.
    */
   readonly maxAttempts?: number;
   /** The waits between its tries: `delay`, `maxDelay` and `jitter`, as for a task. */
@@ -80,8 +82,8 @@ export interface HandlerContext {
   /** The `headers` that the task was submitted with. */
   readonly headers: { readonly [name: string]: string };
   /**
-   * The fencing token of this attempt. Each assignment in the cluster has a larger one. Pass it to
-   * systems that must reject writes of older attempts.
+   * The fencing token of this attempt: a number that grows with each assignment in the cluster.
+   * Pass it to systems that must reject writes from older attempts.
    */
   readonly epoch: number;
   /** 1 for the first try. */
@@ -89,94 +91,114 @@ export interface HandlerContext {
   /** How many attempts may fail or time out before the task has failed. */
   readonly maxAttempts: number;
   /**
-   * Aborted when the attempt must stop. The reason is a StoppedError. The task keeps its slots and
-   * its key until the handler returns, and is shown as stuck after `stopTimeout`.
+   * Aborted when the attempt must stop, with a StoppedError as the reason. The task keeps its slots
+   * and its unique key until the handler returns. If the handler is still running after
+   * `stopTimeout`, the task is shown as stuck.
    */
   readonly signal: AbortSignal;
-  /** The ids of its devices, by kind. No other attempt uses them until this one ends. */
+  /** The ids of the task's devices, by kind. No other attempt uses them until this attempt ends. */
   readonly devices: { readonly [kind: string]: readonly string[] };
   /** The secrets of the task, by name. */
   readonly secrets: { readonly [name: string]: string };
   /** The directories of the task's volumes, by name. */
   readonly volumes: { readonly [name: string]: string };
-  /** Its index, if it is an element of an array; else null. */
+  /** The task's index, if the task is an element of an array. Otherwise null. */
   readonly arrayIndex: number | null;
-  /** The number of elements of its array, or null. */
+  /** The number of elements in the task's array, or null if the task is not in an array. */
   readonly arraySize: number | null;
-  /** The id of the workflow of which it, or its array, is a member; else null. */
+  /** The id of the workflow that the task, or the task's array, belongs to. Otherwise null. */
   readonly workflowId: string | null;
-  /** The name of that member, or null. */
+  /** The name of the task, or of its array, within that workflow. Null outside a workflow. */
   readonly workflowMember: string | null;
-  /** The parameters of its workflow, and its values of the array's matrix. */
+  /** The parameters of the task's workflow, and the task's values from the matrix of its array. */
   readonly parameters: { readonly [name: string]: string };
-  /** For the links of a span. null unless it has dependencies and a `traceparent` header. */
+  /**
+   * The traces of the task's dependencies, which you can link to a span. Null unless the task has
+   * dependencies and a `traceparent` header.
+   */
   readonly dependencyTraces: DependencyTraces | null;
   /**
-   * Fetches the results of its dependencies, in the order of `dependsOn`. A workflow or array stands
-   * for its tasks. Waits while the cluster has no leader, and rejects if the attempt is stopped,
-   * or with the code `resultPurged` if one was purged before the submit.
+   * Fetches the results of the task's dependencies, in the order of `dependsOn`. If a dependency is
+   * a workflow or array, you get the results of its tasks. The call waits while the cluster has no
+   * leader, and rejects if the attempt is stopped. It rejects with the code `resultPurged` if a
+   * result had been purged before this task was submitted.
    */
   readonly results: <Value = unknown>() => Promise<DependencyResult<Value>[]>;
-  /** The same for `for await`, with one page in memory at a time. */
+  /** Like `results`, but for use with `for await`. Only one page is in memory at a time. */
   readonly streamResults: <Value = unknown>() => AsyncIterable<DependencyResult<Value>>;
   /**
-   * Runs `body` and stores its value, which later attempts get without running it. The body runs at
-   * least once, and is retried before the handler gets a copy of its error. Each step, sleep and
-   * call of `runChildren` needs a name of its own. Throws a SuspendedError if the run ends first.
+   * Runs `body` as a durable step and stores its value. Later attempts get the stored value without
+   * running `body` again.
+   *
+   * The body runs at least once. If it throws, it is retried, and the handler gets a copy of the
+   * error only when no tries are left. Each step, sleep and call of `runChildren` needs a unique
+   * name. Throws a SuspendedError if the handler's run ends before the step does.
    */
   readonly step: <Value>(
     name: string,
     body: (context: StepContext) => Value,
     options?: StepOptions,
   ) => Promise<AsReceived<Awaited<Value>>>;
-  /** Waits for `'3d'`, or milliseconds. While no step runs, a task that waits has no slot. */
+  /**
+   * Waits for a duration such as `'3d'`, or a number of milliseconds. A waiting task does not
+   * occupy a slot, unless one of its steps is running.
+   */
   readonly sleep: (name: string, duration: number | string) => Promise<void>;
   /**
-   * Waits for the oldest unused signal with this name, and returns its value. After `timeout`
-   * it throws an error with the code `signalTimeout`. If an earlier wait for this name is still open,
-   * the task fails with `duplicateWait`, unless they begin together or this one is `concurrent`.
+   * Waits for the oldest unused signal with this name, and returns the signal's value. After
+   * `timeout`, it throws an error with the code `signalTimeout`.
+   *
+   * If an earlier wait for the same name is still open, the task fails with `duplicateWait`, unless
+   * both waits begin together or you mark this wait as `concurrent`.
    */
   readonly waitForSignal: <Value = unknown>(
     name: string,
     options?: { readonly timeout?: number | string; readonly concurrent?: boolean },
   ) => Promise<Value>;
   /**
-   * Starts children, waits until all have ended, and returns their values in order. Throws an
-   * error with the code `childFailed` if one was cancelled, or failed without `allowFailure`.
+   * Starts child tasks, waits until all of them have ended, and returns their values in order.
+   * Throws an error with the code `childFailed` if a child was cancelled, or if a child failed that
+   * does not have `allowFailure`.
    */
   readonly runChildren: <Value = unknown>(
     name: string,
     children: readonly ChildTask[],
   ) => Promise<Value[]>;
   /**
-   * The children that have not succeeded, with their errors, also under `allowFailure`. Call it once,
-   * after `runChildren` with this name has returned or thrown. It counts as a step.
+   * Returns the children that did not succeed, with their errors. This includes children with
+   * `allowFailure`. Call it once, after `runChildren` with this name has returned or thrown. The
+   * call counts as a step.
    */
   readonly getFailedChildren: (name: string) => Promise<FailedChild[]>;
   /**
-   * Ends this run, and calls the handler again with `input`, without its steps and checkpoints. The
-   * task keeps its id and its unused signals. Never resolves; throws a StoppedError after a cancel.
+   * Ends this run, discards the task's steps and checkpoints, and calls the handler again with
+   * `input`. The task keeps its id and its unused signals. The call never resolves. After a cancel,
+   * it throws a StoppedError.
    */
   readonly continueAsNew: (input: unknown) => Promise<never>;
   /**
-   * Calls `body`, whose steps, waits and children go on after a cancel that is not forced. All others
-   * then throw a StoppedError. Use it to undo work, or for steps that must not be separated.
+   * Calls `body`, and protects the steps, waits and children inside it from a cancel, unless the
+   * cancel is forced. Outside of `body`, they throw a StoppedError after a cancel. Use this to undo
+   * work, or for steps that must not be separated.
    */
   readonly nonCancellable: <Value>(body: () => Value) => Promise<Awaited<Value>>;
   /**
-   * The value that `setCheckpoint` has stored last, in any attempt; or undefined. Between steps, a
-   * handler that continues gets the answer that it got the first time, unless a loop has moved it on.
+   * Returns the value that `setCheckpoint` stored most recently, in any attempt, or undefined. When
+   * a handler with steps is replayed, a call between its steps gets the same answer as the first
+   * time, unless a loop has advanced the checkpoint.
    */
   readonly getCheckpoint: <Value = unknown>(name: string) => Value | undefined;
   /**
-   * Stores a JSON value or a Uint8Array with the task. An Error becomes a plain object with its
-   * `name`, `message` and fields. Never resolves once a later attempt has begun.
+   * Stores a JSON value or a Uint8Array with the task. An Error is stored as a plain object with
+   * its `name`, `message` and fields. If a later attempt has already begun, the call never
+   * resolves.
    */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
-   * Reports the progress, with a short message. A number from 0 to 1 is the `fraction`. Any other
-   * JSON value of at most 16 KiB is its `data`. Throws a NonRetryableError with the code
-   * `invalidProgress` for a value that is larger, is not JSON, or contains a secret.
+   * Reports the task's progress, with a short message. A number from 0 to 1 is stored as the
+   * progress's `fraction`. Any other JSON value of at most 16 KiB is stored as its `data`. Throws a
+   * NonRetryableError with the code `invalidProgress` if the value is larger, is not JSON, or
+   * contains a secret.
    */
   readonly progress: (
     value: number | string | boolean | object | null,
@@ -221,11 +243,17 @@ export type OutputOf<Schema> = Schema extends AnySchema
 export type Handler = (input: any, context: HandlerContext) => unknown;
 /** A handler with options: a schema with which the worker checks its input, or a limit. */
 export interface CheckedHandler<Schema extends AnySchema = AnySchema> {
-  /** Checks and parses the input before `run`. A rejected one gives an InvalidInputError. */
+  /**
+   * A schema that checks and parses the input before `run` is called. If the schema rejects the
+   * input, the attempt fails with an InvalidInputError.
+   */
   readonly input?: Schema;
   /** The most attempts of this handler that one worker runs at once. Default: its slots. */
   readonly concurrency?: number;
-  /** The classes for which `instanceof` works on the error of a step, beside the built-in ones. */
+  /**
+   * Your own error classes. A handler gets a copy of a step's error, and `instanceof` works on that
+   * copy for these classes and for the built-in classes.
+   */
   readonly errors?: readonly ErrorClass[];
   /** The handler. It gets the parsed input; what it returns is stored as JSON, at most 1 MiB. */
   readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;

@@ -171,24 +171,28 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     }
   }
 
-  /** For a handler that should take some time: resolves when `advance` has moved that far. */
+  /**
+   * Use this in a handler that should take some time. It resolves when `advance` has moved the
+   * clock by this duration.
+   */
   async sleep(duration: number | string): Promise<void> {
     const ms = parseDurationOption('duration', duration);
     await this.#track('sleeps', () => sleep(this.#clock, ms));
   }
 
   /**
-   * Orders a fault: the next time that this handler returns, its worker is lost before it can
-   * report. The side effects have happened, and the task runs again. Each call orders one loss.
+   * Injects a fault: the next time that this handler returns, its worker is lost before it can
+   * report the result. The handler's side effects have happened, and the task will run again. Each
+   * call causes one loss.
    */
   loseWorkerAfter(handler: NameOf<HandlerMap>): void {
     this.#faults.push(handler);
   }
 
   /**
-   * Orders a fault for every step of this handler: the first time that a task runs the body, the
-   * worker is lost before it can store the value. So each body runs twice, and the handler begins
-   * again after each. These losses use none of the task's attempts.
+   * Injects a fault into every step of this handler: the first time that a task runs a step's body,
+   * the worker is lost before it can store the value. Each body therefore runs twice, and the
+   * handler starts over after each loss. These losses do not use up the task's attempts.
    */
   loseWorkerAtEachStep(handler: NameOf<HandlerMap>): void {
     this.#lostSteps.set(handler, new Set());
@@ -224,7 +228,10 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     await this.#clock.idle();
   }
 
-  /** Stops everything. Rejects if an ordered fault never happened, as the test then proves less. */
+  /**
+   * Stops everything. Rejects if a fault that you injected never happened, because the test then
+   * did not check what you intended.
+   */
   close(): Promise<void> {
     this.#closing ??= this.#shutDown();
     return this.#closing;

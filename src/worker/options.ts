@@ -19,7 +19,10 @@ import type { VolumeShare } from './volumes/volume-locks.js';
 
 /** The options of a worker. */
 export interface WorkerOptions {
-  /** The node to serve. Default: the host name. If it is taken, the worker picks a similar one. */
+  /**
+   * The id of the node to serve. Default: the host name. If that name is taken, the worker picks a
+   * similar name.
+   */
   readonly nodeId?: string | undefined;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
@@ -28,8 +31,10 @@ export interface WorkerOptions {
   /** The labels of its node, which the `constraints` of tasks can select. */
   readonly labels?: { readonly [label: string]: string };
   /**
-   * Default: the cores and memory of the machine (less a reserve if it limits programs), and 10
-   * slots, or one slot for each of `threads` or `processes`. The items of a list of `handlers` add up.
+   * The resources that the node offers. By default, these are the cores and memory of the machine
+   * (less a reserve, if the worker limits programs) and 10 slots. With `threads` or `processes`,
+   * the default is one slot for each thread or process. If `handlers` is a list, the slots of its
+   * items add up.
    */
   readonly capacity?: Partial<Resources>;
   /**
@@ -42,17 +47,21 @@ export interface WorkerOptions {
   /** The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`. */
   readonly volumes?: string;
   /**
-   * The functions that tasks can run, by name. Or the file URL of a module whose default export is
-   * `defineHandlers({...})`: its functions run in threads. Or that of a Python file or an executable
-   * program, which run in processes (docs/guides/python.md), as does a Python module:
-   * `new URL('python:shop.tasks')`. Or a list of these.
+   * The handlers that tasks can run. Pass an object with the functions by name, a URL, or a list of
+   * these.
+   *
+   * The file URL of a module whose default export is `defineHandlers({...})` runs that module's
+   * functions in threads. The file URL of a Python file or of an executable program runs it in
+   * processes (docs/guides/python.md). So does the URL of a Python module, such as `new
+   * URL('python:shop.tasks')`.
    */
   readonly handlers?: Handlers | URL | readonly (Handlers | URL)[];
   /** Threads for a handler module, each running one attempt at a time. Default: one per core. */
   readonly threads?: number;
   /**
-   * Processes for each Python file or program in `handlers`, each running one attempt at a time
-   * unless it asks for more. Default: one per core, but no more than `capacity.slots`.
+   * How many processes to start for each Python file or program in `handlers`. A process runs one
+   * attempt at a time, unless its code asks for more. Default: one per core, but no more than
+   * `capacity.slots`.
    */
   readonly processes?: number;
   /** Replaces a process after this many attempts, for code that leaks. Default: never. */
@@ -60,12 +69,16 @@ export interface WorkerOptions {
   /** The interpreter for Python files, such as `.venv/bin/python`. Default: `python3` in PATH. */
   readonly python?: string;
   /**
-   * How long a handler that does not run in a thread may compute without an `await`. After that the
-   * worker ends, and its other tasks run elsewhere. For a task with a timeout, its timeout and
-   * grace period count instead. Milliseconds or a string. Default: `'5m'`.
+   * How long a handler that does not run in a thread may block the event loop, by computing without
+   * an `await`. After this time the worker ends, and its other tasks will run elsewhere. If the
+   * task has a timeout, its timeout and grace period apply instead. Give milliseconds or a string.
+   * Default: `'5m'`.
    */
   readonly maxBlock?: number | string;
-  /** Whether tasks may run programs. Default: if there are no handlers or remote managers. */
+  /**
+   * Whether tasks may run programs. The default is true only if the worker has no handlers and no
+   * remote managers.
+   */
   readonly exec?: boolean;
   /**
    * The name or id of the user that programs run as. The constructor throws an error with the code
@@ -76,7 +89,10 @@ export interface WorkerOptions {
   readonly execUser?: string;
   /** The limit on processes and threads per program (with cgroups) or container. Default: 4096. */
   readonly maxProcesses?: number;
-  /** Whether tasks may run containers, or a policy. Default: as for `exec`, with all but grants. */
+  /**
+   * Whether tasks may run containers, or a policy that says what containers may use. By default,
+   * containers are allowed in the same cases as `exec`, and may use everything except grants.
+   */
   readonly containers?: boolean | ContainerPolicy;
   /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;
@@ -276,8 +292,9 @@ export interface WorkerCloseOptions {
    */
   readonly keepContainers?: boolean;
   /**
-   * No other node can run the instances of services, so they wait neither for a replacement nor for
-   * their `shutdownDelay`: they stop as soon as the tasks have ended. Default: false.
+   * Set this if no other node can run the instances of services. The instances then stop as soon as
+   * the tasks have ended, without waiting for a replacement or for their `shutdownDelay`. Default:
+   * false.
    */
   readonly isLastNode?: boolean;
 }

@@ -381,7 +381,10 @@ export class Worker {
     return this;
   }
 
-  /** Resolves at the node's first registration. Retries until then, or until close(), and logs why it waits. */
+  /**
+   * Starts the worker, and resolves when its node has registered for the first time. The worker
+   * keeps retrying until then, or until close() is called, and logs why it is waiting.
+   */
   start(): Promise<void> {
     this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
     return this.#registered;
@@ -393,8 +396,9 @@ export class Worker {
   }
 
   /**
-   * Takes no new tasks until `resume`. Resolves when those that were assigned before have arrived and
-   * count in `stats.running`. That needs a leader, except before `start()` and after `close()`.
+   * Stops taking new tasks until you call `resume`. Resolves when the tasks that were assigned
+   * before the pause have arrived and are counted in `stats.running`. The call needs a leader in
+   * order to resolve, except before `start()` and after `close()`.
    */
   pause(): Promise<void> {
     this.#paused = true;
@@ -413,9 +417,8 @@ export class Worker {
   }
 
   /**
-   * Changes how many tasks run here at once. A lower number stops none. Handlers are also limited by
-   * their `threads` or `processes`. Resolves like `pause`.
-   *
+   * Changes how many tasks this worker runs at once. Lowering the number does not stop any running
+   * task. Handlers are also limited by their `threads` or `processes`. Resolves like `pause`.
    * @throws QuorateError invalidRequest unless `slots` is an integer from 1 to 100,000.
    */
   async setSlots(slots: number): Promise<void> {
@@ -590,9 +593,9 @@ export class Worker {
   }
 
   /**
-   * Stops accepting tasks, waits up to `timeout` for running ones, and releases the rest: they run
-   * elsewhere without losing an attempt, or fail if they have `maxAttempts: 1`.
-   * Rejects, and keeps running, if an option is invalid.
+   * Stops accepting tasks, and waits up to `timeout` for the running tasks. Tasks that are still
+   * running then are released: they will run elsewhere without losing an attempt, or fail if they
+   * have `maxAttempts: 1`. If an option is invalid, the call rejects and the worker keeps running.
    */
   async close(options: WorkerCloseOptions = {}): Promise<void> {
     const { drainMs, graceMs } = parseCloseOptions(options);

@@ -44,8 +44,8 @@ def _in_thread(
 class AsyncQuorateClient:
     """QuorateClient for asyncio, with the same arguments and methods. It works in any event loop.
 
-    Up to 16 calls run at once, in threads of its own. Waits take none of them. A call that is
-    cancelled may still be carried out.
+    The client runs up to 16 calls at once, in its own threads. Waits do not occupy any of those
+    threads. If you cancel a call, the cluster may still carry it out.
     """
 
     def __init__(

@@ -30,16 +30,20 @@ class _Session:
 
 
 class QuorateClient:
-    """Create one for your program. Threads may share it, and it keeps working after a fork.
+    """A client for a Quorate cluster.
 
-    `managers` lists all managers, or has the one URL of their proxy. A string is split at commas.
-    The defaults are QUORATE_MANAGERS, or else 127.0.0.1:7101, and QUORATE_TOKEN. Nothing is connected
-    before the first call.
+    Create one client for your whole program. Threads may share it, and it keeps working after a
+    fork.
 
-    Each call is repeated, also at other managers, for up to `request_timeout` seconds. It then raises
-    a QuorateError with the code noLeader, overloaded, or outcomeUnknown if it may have been carried
-    out. docs/reference/errors.md lists the codes of refusals. Waits are the exception: once the client
-    has reached a manager, they continue through an outage of any length.
+    `managers` lists all managers, or is the URL of a proxy in front of them. A string is split at
+    commas. `managers` defaults to QUORATE_MANAGERS, or else to 127.0.0.1:7101, and the token
+    defaults to QUORATE_TOKEN. No connection is opened until the first call.
+
+    Each call is retried for up to `request_timeout` seconds, at other managers too. After that
+    time, the call raises a QuorateError with the code noLeader or overloaded, or with
+    outcomeUnknown if the call may have been carried out. docs/reference/errors.md lists the codes
+    with which the cluster refuses a call. Waits are not limited by `request_timeout`: once the
+    client has reached a manager, a wait continues through an outage of any length.
     """
 
     def __init__(
@@ -107,10 +111,11 @@ class QuorateClient:
         wait_timeout: float | None = None,
         **options: Unpack[TaskOptions],
     ) -> Any:
-        """Submits a task, and returns what its handler has returned.
+        """Submits a task, waits for it, and returns the value that its handler returned.
 
-        Raises TaskFailedError, or WaitTimeoutError after `wait_timeout` seconds. The task continues
-        when its caller stops waiting. Also raises what `submit` and `wait` do, always with `task_id`.
+        Raises TaskFailedError if the task does not succeed, or WaitTimeoutError after
+        `wait_timeout` seconds. The task continues even if you stop waiting. This method can also
+        raise the errors of `submit` and `wait`, which then always have a `task_id`.
         """
         id, began = self.submit(handler, input, **options).id, time.monotonic()
         task = self._wait(id, wait_timeout, began)
@@ -119,11 +124,12 @@ class QuorateClient:
         return require_value(task)
 
     def wait(self, id: str, timeout: float | None = None) -> Task:
-        """Returns a task or workflow when it has finished in any way.
+        """Waits until a task or workflow has finished, whether or not it succeeded, and returns it.
 
-        The wait continues through an outage. Raises WaitTimeoutError after `timeout` seconds, and a
-        QuorateError with `task_id` if waiting cannot help: taskNotFound, tokenInvalid, shuttingDown after
-        `close`, or certificateUntrusted if the managers now belong to another cluster.
+        The wait continues through an outage. Raises WaitTimeoutError after `timeout` seconds. If
+        waiting longer cannot help, it raises a QuorateError with `task_id`. The code is then
+        taskNotFound, tokenInvalid, shuttingDown after `close`, or certificateUntrusted if the
+        managers now belong to another cluster.
         """
         if timeout == 0 and (task := self.get(id)).is_finished:
             return task
@@ -143,26 +149,30 @@ class QuorateClient:
         return to_task(self._call("getTask", id))
 
     def cancel(self, id: str, reason: str | None = None, *, force: bool = False) -> Task:
-        """Cancels a task or workflow. A running task ends when its code has stopped, or with `force` at once.
+        """Cancels a task or workflow.
 
-        Raises QuorateError: taskNotFound, taskFinished.
+        A running task ends when its code has stopped. With `force`, the task ends at once. Raises
+        QuorateError: taskNotFound, taskFinished.
         """
         return to_task(
             self._call("cancelTask", id, {"force": force, **({"reason": reason} if reason else {})})
         )
 
     def signal(self, id: str, name: str, value: Any = None, *, request_id: str | None = None) -> None:
-        """Sends JSON or bytes to the `waitForSignal` of a handler in TypeScript, once for each `request_id`.
+        """Sends JSON or bytes to the `waitForSignal` of a handler that is written in TypeScript.
 
-        Raises QuorateError: taskNotFound, taskFinished.
+        Repeated calls with the same `request_id` send only one signal. Raises QuorateError:
+        taskNotFound, taskFinished.
         """
         body = {"name": name, "requestId": request_id or str(uuid.uuid4()), **pack("value", value)}
         self._call("signalTask", id, body)
 
     def submit_workflow(self, tasks: Sequence[TaskRequest], **options: Unpack[WorkflowOptions]) -> Submitted:
-        """Submits a graph of `task_request`s, whole or not at all. Each needs an `id`, for `depends_on`.
+        """Submits a graph of tasks, each made with `task_request`.
 
-        Raises what `submit` does, and QuorateError: dependencyNotFound.
+        Either all tasks are stored or none. Each task needs an `id`, by which other tasks can name
+        it in `depends_on`. Raises the same errors as `submit`, and QuorateError:
+        dependencyNotFound.
         """
         return self._submit("submitWorkflow", {"tasks": list(tasks), **convert(options, WorkflowOptions)})
 
@@ -181,9 +191,10 @@ class QuorateClient:
         workflow: WorkflowOptions | None = None,
         **options: Unpack[ScheduleOptions],
     ) -> dict[str, Any]:
-        """Creates or changes a schedule, and returns its ScheduleView. A program can call it at each start.
+        """Creates or changes a schedule, and returns its ScheduleView.
 
-        `work` is a `task_request`, or a list of them for a workflow, whose options are `workflow`.
+        A program can safely call this each time it starts. `work` is a `task_request`. To schedule
+        a workflow, pass a list of them, and give the options of the workflow in `workflow`.
         """
         body = {"id": id, **convert(options, ScheduleOptions)}
         if isinstance(work, dict) and workflow is None:
@@ -203,11 +214,11 @@ class QuorateClient:
         return self._call("getSchedule", id)
 
     def pause_schedule(self, id: str) -> dict[str, Any]:
-        """Submits no more tasks at the due times. Raises QuorateError: scheduleNotFound."""
+        """Stops a schedule from submitting tasks. Raises QuorateError: scheduleNotFound."""
         return self._call("pauseSchedule", id)
 
     def resume_schedule(self, id: str) -> dict[str, Any]:
-        """Continues with the next due time. Raises QuorateError: scheduleNotFound."""
+        """Resumes a schedule from its next due time. Raises QuorateError: scheduleNotFound."""
         return self._call("resumeSchedule", id)
 
     def run_schedule(self, id: str) -> str:
@@ -215,7 +226,10 @@ class QuorateClient:
         return str(self._call("triggerSchedule", id, {"runId": os.urandom(6).hex()})["taskId"])
 
     def delete_schedule(self, id: str) -> None:
-        """Its tasks continue. Raises QuorateError: scheduleNotFound."""
+        """Deletes a schedule. Tasks that the schedule has already submitted will continue.
+
+        Raises QuorateError: scheduleNotFound.
+        """
         self._call("removeSchedule", id)
 
     def close(self) -> None:

@@ -23,7 +23,7 @@ class Submitted:
 
 @dataclass(frozen=True)
 class Task:
-    """A task at the time when it was read."""
+    """A snapshot of a task, taken when the task was read."""
 
     id: str
     state: TaskState

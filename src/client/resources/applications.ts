@@ -22,7 +22,10 @@ export class ApplicationsApi {
     this.#caller = caller;
   }
 
-  /** All applications, sorted by name. One that was removed is listed while it has a volume. */
+  /**
+   * Lists all applications, sorted by name. A removed application is still listed for as long as it
+   * has a volume.
+   */
   list(): List<ApplicationView> {
     return createList(
       () => this.#read(),
@@ -39,9 +42,8 @@ export class ApplicationsApi {
   }
 
   /**
-   * Removes its schedules, and begins to remove its services. Its volumes and secrets stay. Needs
-   * the rights that applying its manifest needs.
-   *
+   * Removes the application's schedules, and begins to remove its services. The application's
+   * volumes and secrets are kept. Needs the same rights as applying the application's manifest.
    * @throws QuorateError applicationNotFound, permissionDenied.
    */
   async delete(name: string): Promise<void> {

@@ -15,9 +15,8 @@ export class CaApi {
   }
 
   /**
-   * Creates a new CA that signs from now on, and returns the certificates of all. A retry can
-   * create an extra one, harmlessly. Needs the role admin.
-   *
+   * Creates a new CA, which will sign all certificates from now on, and returns the certificates of
+   * all CAs. A retried request can create an extra CA, which does no harm. Needs the role admin.
    * @throws QuorateError membershipChangeInProgress if another caller has just rotated it.
    */
   rotate(): Promise<ResponseOf<'rotateCa'>> {
@@ -25,9 +24,8 @@ export class CaApi {
   }
 
   /**
-   * Removes all CAs but the newest, and returns its certificate. Certificates that the others
-   * signed are not trusted any more. Needs the role admin.
-   *
+   * Removes all CAs except the newest, and returns the newest CA's certificate. Certificates that
+   * the removed CAs signed are no longer trusted. Needs the role admin.
    * @throws QuorateError caInUse if that could lock out a manager, worker or token, unless `force`
    * is set.
    */
@@ -36,9 +34,8 @@ export class CaApi {
   }
 
   /**
-   * From now on backups contain the CA, encrypted for the recovery key with this public key. Needs
-   * the role admin.
-   *
+   * Sets the public half of the recovery key. From now on, backups will contain the CA, encrypted
+   * for that key. Needs the role admin.
    * @throws QuorateError invalidRequest if it is not the public half of a recovery key.
    */
   setRecoveryKey(publicKey: string): Promise<ResponseOf<'setRecoveryKey'>> {

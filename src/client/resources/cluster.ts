@@ -171,8 +171,9 @@ export class ClusterApi {
   }
 
   /**
-   * Compares the state of all managers at one revision. Needs the role `operate`. Resolves also if
-   * they differ: check `outcome`. If `wait` ends first, `done` is false.
+   * Compares the state of all managers at one revision. Needs the role `operate`. The call resolves
+   * even if the states differ, so check `outcome`. If the time in `wait` runs out first, `done` is
+   * false.
    */
   verify(options: VerifyOptions = {}): Promise<Verification> {
     return verifyState(
@@ -187,9 +188,8 @@ export class ClusterApi {
   }
 
   /**
-   * Activates the newest cluster version that all managers know, and returns it. There is no
-   * downgrade then. Needs the role admin.
-   *
+   * Activates the newest cluster version that all managers support, and returns that version. After
+   * this, you cannot downgrade. Needs the role admin.
    * @throws QuorateError upgradeUnfinished if a manager is older or cannot be reached.
    */
   finishUpgrade(): Promise<ResponseOf<'finishUpgrade'>> {
@@ -204,7 +204,10 @@ export class ClusterApi {
     return this.#caller.request('pause', { body: {} });
   }
 
-  /** Ends that pause, and returns the remaining ones: those of single queues. Needs the role operate. */
+  /**
+   * Ends the pause of the whole cluster, and returns the pauses of individual queues, which remain.
+   * Needs the role operate.
+   */
   resume(): Promise<PausesResponse> {
     return this.#caller.request('resume', { body: {} });
   }

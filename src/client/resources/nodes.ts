@@ -34,10 +34,10 @@ export class NodesApi {
   }
 
   /**
-   * Assigns no new tasks to the node, and returns it. Needs the role operate.
-   *
-   * @throws QuorateError nodeNotFound; with `wait`, drainIncomplete if only stuck tasks are left
-   * after any deadline, if a single writer stays for want of one, or if the node is undrained.
+   * Stops assigning new tasks to the node, and returns the node. Needs the role operate.
+   * @throws QuorateError nodeNotFound. With `wait`, it throws drainIncomplete if only stuck tasks
+   * are left after any deadline, if a single writer stays on the node because the drain has no
+   * deadline, or if the node is undrained in the meantime.
    */
   async drain(id: string, options: DrainOptions = {}): Promise<NodeView> {
     checkOptions('nodes.drain', options, { deadline: true, wait: true, onProgress: true });

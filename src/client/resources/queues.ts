@@ -19,8 +19,8 @@ export class QueuesApi {
   }
 
   /**
-   * The settings and counts of a queue. An unused one has default settings and counts of 0.
-   *
+   * Returns the settings and counts of a queue. An unused queue has the default settings, and
+   * counts of 0.
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
   get(name: string): Promise<QueueView> {
@@ -28,9 +28,9 @@ export class QueuesApi {
   }
 
   /**
-   * The backlog, wait and run time of a queue in each interval of a range (default `1h`). Managers
-   * keep them in memory: they survive a failover, but not a restart of all managers.
-   *
+   * Returns the backlog, wait and run time of a queue in each interval of a range (default `1h`).
+   * The managers keep this history in memory, so it survives a failover, but not a restart of all
+   * managers.
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
   getHistory(name: string, query: QueryOf<'getQueueHistory'> = {}): Promise<QueueHistory> {
@@ -64,9 +64,9 @@ export class QueuesApi {
   }
 
   /**
-   * Replaces the settings of a queue; omitted ones get their defaults. A pause and the used part of
-   * a rate limit stay, so a program can call this at each start. Needs the role operate.
-   *
+   * Replaces the settings of a queue. Omitted settings get their defaults. A paused queue stays
+   * paused, and the part of a rate limit that has been used stays used, so a program can safely
+   * call this each time it starts. Needs the role operate.
    * @throws QuorateError invalidRequest (with field and reason), tooManyQueues, stateFull.
    */
   async upsert(name: string, options: QueueOptions): Promise<QueueView> {
@@ -85,8 +85,8 @@ export class QueuesApi {
   }
 
   /**
-   * Removes the settings of a queue, and returns it. Its tasks and its pause stay. Needs the role
-   * operate.
+   * Removes the settings of a queue, and returns the queue. The queue's tasks are kept, and a
+   * paused queue stays paused. Needs the role operate.
    */
   reset(name: string): Promise<QueueView> {
     return this.#caller.request('resetQueue', { params: { id: name } });
@@ -103,12 +103,11 @@ export class QueuesApi {
   }
 
   /**
-   * Ends the pause of this queue, and the postponements of the queue and its groups. Returns the
+   * Ends the pause of this queue, and any postponement of the queue or its groups. Returns the
    * remaining pauses. Needs the role operate.
    *
-   * With `after`, the id of a failed task, it only lets that task's halted group continue: without
-   * the task, and without the failed ones before it.
-   *
+   * If a failed task has halted its group, pass the id of that task as `after`. The call then only
+   * lets that group continue, skipping the task and the failed tasks before it.
    * @throws QuorateError taskNotFound or taskNotFinished, for `after`.
    */
   resume(name: string, options: { readonly after?: string } = {}): Promise<PausesResponse> {

@@ -20,7 +20,10 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
     this.#checkTask = checkTask;
   }
 
-  /** The schedules, sorted by id. With `failing`, only those that no longer succeed. */
+  /**
+   * Lists the schedules, sorted by id. With `failing`, it lists only the schedules whose runs no
+   * longer succeed.
+   */
   list(filter: { readonly failing?: boolean | undefined } = {}): List<ScheduleView> {
     checkOptions('schedules.list', filter, { failing: true });
     const query = filter.failing === true ? ({ failing: 'true' } as const) : {};
@@ -45,8 +48,7 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Removes the schedule. Its tasks continue.
-   *
+   * Removes the schedule. Tasks that the schedule has already submitted will continue.
    * @throws QuorateError scheduleNotFound.
    */
   delete(id: string): Promise<void> {
@@ -54,8 +56,8 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits no more tasks at the due times, and returns the schedule. Its tasks continue.
-   *
+   * Pauses the schedule so that it submits no more tasks, and returns the schedule. Tasks that it
+   * has already submitted will continue.
    * @throws QuorateError scheduleNotFound.
    */
   pause(id: string): Promise<ScheduleView> {
@@ -63,8 +65,7 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The schedule continues with its next due time. Returns it.
-   *
+   * Resumes the schedule from its next due time, and returns the schedule.
    * @throws QuorateError scheduleNotFound.
    */
   resume(id: string): Promise<ScheduleView> {
@@ -72,11 +73,10 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits a task of the schedule now, even if it is paused. Calls with the same `runId` submit
-   * one task.
-   *
-   * @throws QuorateError uniqueConflict: its overlap is `skip`, and a run is unfinished. Also
-   * scheduleNotFound, and what `submit` throws.
+   * Submits a task of the schedule now, even if the schedule is paused. Repeated calls with the
+   * same `runId` submit only one task.
+   * @throws QuorateError uniqueConflict if the schedule's overlap is `skip` and a run is
+   * unfinished; scheduleNotFound; and any error that `submit` throws.
    */
   run(
     id: string,

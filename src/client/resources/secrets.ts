@@ -22,9 +22,9 @@ export class SecretsApi {
   }
 
   /**
-   * Sets values by name, all or none. Each is a text of at most 64 KiB. The application need not
-   * exist yet. Services keep their values until their next apply or restart.
-   *
+   * Sets the values of secrets by name. Either all values are set or none. Each value is a text of
+   * at most 64 KiB. The application does not have to exist yet. Services keep their old values
+   * until they are next applied or restarted.
    * @throws QuorateError invalidRequest, permissionDenied, upgradeUnfinished; secretConflict if the
    * secrets would take too much space.
    */
@@ -40,8 +40,8 @@ export class SecretsApi {
   }
 
   /**
-   * Makes one of its `storedVersions` the current one, by default the previous. It restarts nothing.
-   *
+   * Makes one of the secret's `storedVersions` the current version, by default the previous
+   * version. Nothing is restarted.
    * @throws QuorateError secretNotFound; secretConflict if it has no such value.
    */
   async revert(application: string, name: string, version?: number): Promise<SecretView> {

@@ -20,8 +20,9 @@ export class ServicesApi {
   }
 
   /**
-   * Like `client.apply`, for one service, which it returns. Needs the role execute, and throws as `apply`
-   * does. It cannot change a service of an application, or one with a volume that `apply` has stored.
+   * Like `client.apply`, but for a single service, which the call returns. Needs the role execute,
+   * and throws the same errors as `apply`. It cannot change a service that belongs to an
+   * application, or a service with a volume that was stored by `apply`.
    */
   async upsert(id: string, definition: ServiceDefinition): Promise<ServiceView> {
     await this.#caller.request('apply', {
@@ -70,9 +71,8 @@ export class ServicesApi {
   }
 
   /**
-   * Begins to roll out an earlier version, by default the last other one that has served. Needs
-   * the role execute.
-   *
+   * Begins to roll out an earlier version. The default is the most recent version that has served,
+   * other than the current version. Needs the role execute.
    * @throws QuorateError serviceNotFound; serviceConflict if there is no such version;
    * permissionDenied if the token was not granted the host of its route.
    */
@@ -93,9 +93,9 @@ export class ServicesApi {
   }
 
   /**
-   * Runs a command in an instance, at most once, and resolves when it has exited with any code. Needs
-   * every right that applying the service needs, and a worker with `allowServiceExec`.
-   *
+   * Runs a command in an instance, and resolves when the command has exited, whatever its exit
+   * code. The command runs at most once. Needs every right that applying the service needs, and a
+   * worker with `allowServiceExec`.
    * @throws QuorateError serviceNotFound, execNotAllowed or execUnavailable if nothing has run;
    * execInterrupted if a part may have run; the error of a stream; the signal's reason.
    */
@@ -104,8 +104,8 @@ export class ServicesApi {
   }
 
   /**
-   * Resolves when the service has exactly its desired instances, healthy and of one version.
-   *
+   * Resolves when the service has exactly the desired number of instances, and all of them are
+   * healthy and run the same version.
    * @throws RolloutError rolloutFailed, rolloutIncomplete; the signal's reason.
    */
   waitFor(id: string, options: RolloutOptions = {}): Promise<ServiceView> {

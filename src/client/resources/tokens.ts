@@ -28,10 +28,9 @@ export class TokensApi {
   }
 
   /**
-   * Creates a token. Only the response has its text, in `token`. Retries return the same token; to
-   * repeat the call after `outcomeUnknown`, pass a random `secret` of your own. Needs the role
-   * admin.
-   *
+   * Creates a token. The token's text appears only in this response, in `token`. The client's own
+   * retries return the same token. To be able to repeat the call yourself after `outcomeUnknown`,
+   * pass a random `secret` of your own. Needs the role admin.
    * @throws QuorateError invalidRequest, nameConflict.
    */
   create(request: CreateTokenBody): Promise<CreatedToken> {

@@ -32,9 +32,8 @@ export class VolumesApi {
   }
 
   /**
-   * Uses the copy of the volume that this node has. It copies no data, and waits up to 3 s for the
-   * worker to find a new copy. Needs the role execute.
-   *
+   * Switches the volume to the copy that this node already has. No data is copied. The call waits
+   * up to 3 s for the worker to find a new copy. Needs the role execute.
    * @throws QuorateError volumeNotFound, nodeNotFound; volumeConflict if the node has no copy, if a
    * task still runs on the volume, or if the copy may lack data and `allowOutdated` is not set.
    */

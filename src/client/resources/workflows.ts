@@ -27,12 +27,12 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits a graph of tasks, whole or not at all. A repeated call with the same id is the same
-   * workflow. The client's middleware runs for each task. Its `waitFor`, `cancel`, `retry`,
-   * `explain` and `deleteTask` take the id of a workflow.
-   *
-   * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound, bodyTooLarge,
-   * and what `client.submit` throws.
+   * Submits a graph of tasks. Either all tasks are stored or none, and repeating the call with the
+   * same id will not create a second workflow. The client's middleware runs for each task. You can
+   * pass the id of a workflow to the client's `waitFor`, `cancel`, `retry`, `explain` and
+   * `deleteTask`.
+   * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound,
+   * bodyTooLarge, and what `client.submit` throws.
    */
   submit(workflow: WorkflowOf<Run> & { readonly id?: string }): Promise<SubmittedWorkflow> {
     return this.#intercept(workflow, (prepared) =>
@@ -59,7 +59,7 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     );
   }
 
-  /** A workflow as at most 60 stages. Throws QuorateError workflowNotFound. */
+  /** Returns a summary of a workflow in at most 60 stages. Throws QuorateError workflowNotFound. */
   getGraph(id: string): Promise<WorkflowGraph> {
     return this.#caller.request('getWorkflowGraph', { params: { id } });
   }

@@ -212,8 +212,9 @@ export const SubmitResultSchema = Type.Object({
   result: Type.Optional(AttemptResultSchema),
 });
 /**
- * The outcome of one submitted task. `existing` means that it was submitted before, or that `id` is
- * the task with its unique key. `error` is null unless it was rejected.
+ * The outcome of one submitted task. `existing` means that the task was submitted before, or that
+ * another task holds its unique key, in which case `id` is the id of that other task. `error` is
+ * null unless the task was rejected.
  */
 export type SubmitResult = Static<typeof SubmitResultSchema>;
 

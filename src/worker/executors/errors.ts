@@ -16,8 +16,8 @@ import { parseStack } from '../../shared/v8-stack.js';
 import { shareAcrossCopies } from '../../model/shared-class.js';
 
 /**
- * A handler throws this when a retry would fail, too. Its task then fails at once, even if it has
- * attempts left. Any error with `nonRetryable: true` has the same effect.
+ * Throw this from a handler when a retry would fail too. The task then fails at once, even if it
+ * has attempts left. Any error with `nonRetryable: true` has the same effect.
  */
 export class NonRetryableError extends Error {
   /** Marks the error for the worker. */
@@ -35,8 +35,8 @@ export const codedError = (code: string, message: string): Error =>
   Object.assign(new NonRetryableError(message), { code });
 
 /**
- * A handler throws this when there is nothing to do. Its task ends as skipped, and so do the tasks
- * that need its success. Their workflow can still succeed.
+ * Throw this from a handler when there is nothing to do. The task ends as skipped, and so do the
+ * tasks that need it to succeed. The workflow can still succeed.
  */
 export class SkipError extends NonRetryableError {
   /** Marks the error for the cluster. */
@@ -57,7 +57,10 @@ const RETRY_AFTER = Symbol.for('quorate.retryAfter');
 export interface DelayOptions extends ErrorOptions {
   /** No task of the queue starts until the delay is over. */
   readonly queue?: boolean;
-  /** The same for the task's group. A task without a group waits alone. */
+  /**
+   * No task of the task's group starts until the delay is over. If the task has no group, only the
+   * task itself waits.
+   */
   readonly group?: boolean;
 }
 
@@ -72,8 +75,9 @@ function parseDelay(owner: string, delay: number | string, options: DelayOptions
 }
 
 /**
- * A handler throws this to run again after a delay, without using an attempt. The task goes behind
- * those that are waiting, unless it postpones its whole queue or group.
+ * Throw this from a handler to run the task again after a delay, without using up an attempt. The
+ * task goes behind the tasks that are already waiting, unless you postpone its whole queue or
+ * group.
  */
 export class PostponeError extends Error {
   /**
@@ -92,8 +96,9 @@ export class PostponeError extends Error {
 shareAcrossCopies(PostponeError, 'PostponeError');
 
 /**
- * A handler throws this for a failure that knows when to try again, as from a `Retry-After` header.
- * It uses an attempt like any other error, but its delay replaces the backoff.
+ * Throw this from a handler when it has failed and you know when to try again, for example from a
+ * `Retry-After` header. The error uses up an attempt like any other error, but its delay replaces
+ * the backoff.
  */
 export class RetryAfterError extends Error {
   /**
@@ -109,7 +114,10 @@ export class RetryAfterError extends Error {
 }
 shareAcrossCopies(RetryAfterError, 'RetryAfterError');
 
-/** The reason of a handler's aborted signal. After a cancel, steps and waits throw it. */
+/**
+ * When an attempt must stop, the handler's signal is aborted with this error as its reason. After a
+ * cancel, steps and waits also throw this error.
+ */
 export class StoppedError extends Error {
   /** Why the attempt must stop. */
   readonly reason: StopReason;
@@ -123,8 +131,10 @@ export class StoppedError extends Error {
 shareAcrossCopies(StoppedError, 'StoppedError');
 
 /**
- * The run of a handler has ended, and its task continues or ends without it. Its open and later steps
- * throw this, so that locks around them are released. Nothing is stored any more: throw it on.
+ * Tells a handler that its current run is over. The task will continue in a later run, or end,
+ * without this call of the handler. Open and later steps throw this error so that the handler can
+ * release any locks that it holds around them. Nothing is stored any more, so rethrow the error if
+ * you catch it.
  */
 export class SuspendedError extends Error {
   /** The name of the class. */

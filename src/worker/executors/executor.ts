@@ -22,8 +22,8 @@ export type AttemptResult = ResultWith<SerializedValue>;
 export type ReportedResult = Static<typeof ReportedResultSchema>;
 
 /**
- * Why an attempt must end early. superseded: its result does not count any more. preempted: more
- * urgent work needs its room, and the task runs again later.
+ * Why an attempt must end early. `superseded` means that the attempt's result no longer counts.
+ * `preempted` means that more urgent work needs the room, and that the task will run again later.
  */
 export type StopReason =
   | 'cancelled'

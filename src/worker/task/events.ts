@@ -30,7 +30,10 @@ export interface SucceededEvent extends AttemptEvent {
 export interface FailedEvent extends AttemptEvent {
   /** How the attempt ended. */
   readonly state: 'failed' | 'timedOut';
-  /** What the handler threw. It is a copy if that was in a thread, or if secrets are masked. */
+  /**
+   * The error that the handler threw. It is a copy if the handler ran in a thread, or if secrets
+   * are masked.
+   */
   readonly error: Error;
   /** The exit code of a program or container, or null if there is none. */
   readonly exitCode: number | null;
@@ -38,7 +41,10 @@ export interface FailedEvent extends AttemptEvent {
   readonly signal: string | null;
 }
 
-/** Attempts that ended here, after the cluster has committed what follows from them. */
+/**
+ * The events of a worker. Each event is about an attempt that ended on this worker, and is emitted
+ * after the cluster has committed what happens to the task.
+ */
 export interface WorkerEvents {
   /** The task has succeeded. */
   succeeded: SucceededEvent;

@@ -81,9 +81,9 @@ interface FormerNames {
 }
 
 /**
- * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
- * that checks the input first. It returns a JSON value or a Uint8Array, or a promise of one. `undefined` counts as
- * null.
+ * Defines the handlers of a worker, by name. Each handler is a function, or an object `{ input, run
+ * }` with a schema that checks the input first. A handler returns a JSON value or a Uint8Array, or
+ * a promise of either. `undefined` counts as null.
  */
 export function defineHandlers<Schemas, H>(
   handlers: H & { readonly [Name in keyof Schemas]: Handler | HandlerWithSchema<Schemas[Name]> },

@@ -15,10 +15,13 @@ export interface MiddlewareResult<Added> {
 }
 
 /**
- * Wraps each attempt of a handler, including the check of its input. `next` runs the rest, with the
- * fields of `added` in the context, and settles as the handler does. Return its result. If the
- * task is suspended, `next` rejects with a `SuspendedError`; catching it changes nothing.
- * The same holds for other errors that end a handler at a step, such as `duplicateStep`.
+ * A function that wraps each attempt of a handler, including the check of the input. Call `next` to
+ * run the remaining middleware and the handler, and return its result. `next` adds the fields of
+ * `added` to the context, and resolves or rejects as the handler does.
+ *
+ * If the task is suspended, `next` rejects with a `SuspendedError`, and catching that error has no
+ * effect on the task. The same is true of other errors that end a handler at a step, such as
+ * `duplicateStep`.
  */
 export type Middleware<Added extends object = object, Context = HandlerContext> = (
   input: unknown,

@@ -62,7 +62,7 @@ export function describeStep(step: Step): string {
     case 'start':
       return `Start the members that are down: ${listNames(step.starts.map(({ machine }) => machine))}.`;
     case 'confirm':
-      return `Wait until ${step.machine.name} is healthy, because an earlier run was interrupted there.`;
+      return `Wait until ${step.machine.name} is healthy, because its last start has not been confirmed yet.`;
     case 'update':
       return `Update the files of ${step.machine.name}, without a restart.`;
     case 'join':

@@ -22,6 +22,8 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/machines/lifecycle.long.ts and install.long.ts': /^docs\/operations\/install.md,/,
   'run by test/e2e/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/https.long.ts': /^docs\/guides\/load-balancing.md,/,
+  'run by test/machines/guide.long.ts and test/e2e/first-deployment.long.ts':
+    /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Deploying a cluster:)/,
   'run by test/e2e/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python.test.ts': /^docs\/guides\/python.md,/,

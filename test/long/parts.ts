@@ -18,6 +18,7 @@ const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
 const LOG_INCIDENTS_TEST = 'dist/test/browser/incidents-logs.long.js';
+const FIRST_DEPLOYMENT_TEST = 'dist/test/e2e/first-deployment.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
 const HTTPS_TEST = 'dist/test/e2e/https.long.js';
 const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
@@ -137,6 +138,21 @@ export const PARTS: readonly Part[] = [
       'dist/test/machines/install.long.js',
     ],
     env: { TAP_TIMEOUT: '1800' },
+  },
+  {
+    name: 'cluster-apply-faults',
+    what: 'quorate cluster apply meets unfit and dead machines, is killed in each of its phases, and runs twice at once',
+    args: [...TEST, 'dist/test/machines/faults.long.js'],
+  },
+  {
+    name: 'first-deployment',
+    what: 'the guide from empty machines to HTTPS is followed, and commands reach a private cluster through SSH',
+    args: [
+      ...TEST,
+      '--test-concurrency=1',
+      ...['bed', 'tunnel', 'guide'].map((name) => `dist/test/machines/${name}.long.js`),
+      FIRST_DEPLOYMENT_TEST,
+    ],
   },
   {
     name: 'storage-kill',
@@ -421,6 +437,7 @@ function listFolder(folder: string): string[] {
 }
 
 function hasOwnPart(file: string): boolean {
+  if (file.startsWith('dist/test/machines/')) return true;
   const files = [
     ETCD_TEST,
     DASHBOARD_TEST,
@@ -432,6 +449,7 @@ function hasOwnPart(file: string): boolean {
     LOADS_TEST,
     README_TEST,
     TUTORIAL_TEST,
+    FIRST_DEPLOYMENT_TEST,
   ];
   return [...files, AI_AGENT_TEST, GITEA_TEST, QUERIES_TEST, RESTARTS_TEST, FUZZ_TEST].includes(
     file,

@@ -86,6 +86,22 @@ await runInBed(async (bed) => {
     await waitFor('the end of every ssh', async () => (await countTunnels()) === 0);
   });
 
+  await t.test("the user's shared connection is used, and keeps no port open", async (t) => {
+    const config = join(bed.home, '.ssh/config');
+    const before = readFileSync(config, 'utf8');
+    writeFileSync(config, `${before}Host a1\n  ControlMaster auto\n  ControlPath ~/master\n`);
+    const master = start('ssh', machines[0].ssh, 'echo connected; cat');
+    await master.waitForOutput(/connected/);
+    const countLogins = () => machines[0].run('journalctl -u ssh | grep -c Accepted');
+    const logins = await countLogins();
+    t.match(await quorate('nodes', '--managers', Object.keys(tunnel)[0] as string), { code: 0 });
+    t.equal(await countLogins(), logins);
+    const isClosed = async () => !(await bed.run('ss', ['-ltnp'])).stdout.includes('"ssh"');
+    await t.resolves(waitFor('the forwarding to end', isClosed));
+    master.child.kill();
+    writeFileSync(config, before);
+  });
+
   await t.test("an application gets the managers' own addresses", async (t) => {
     const service = "{ run: [sleep, '600'], env: { MANAGERS: '${cluster.managers}' } }";
     writeFileSync(join(bed.home, 'app.yaml'), `name: app\nservices:\n  web: ${service}\n`);

@@ -51,11 +51,14 @@ cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
 
 export class ClusterApi {
   readonly #hosts: readonly Host[];
+  /** The names of all machines that were reached, including the workers. */
+  readonly #names: ReadonlySet<string>;
   readonly #relays = new Map<Host, Promise<Server>>();
   readonly #transports = new Map<string, ReturnType<typeof createHttpTransport>>();
   #access: Access | null = null;
 
   constructor(hosts: readonly Host[]) {
+    this.#names = new Set(hosts.map(({ machine }) => machine.name));
     this.#hosts = hosts.filter(({ machine }) => runsManager(machine));
   }
 
@@ -148,12 +151,17 @@ export class ClusterApi {
     const { clusterId, clusterVersion } = await this.call('getCluster');
     const { managers } = await this.call('listManagers');
     const { volumes } = await this.call('listVolumes');
+    const { services } = await this.call('listServices');
+    // A worker that runs as the instance `shop.mails:7` serves the node `shop.mails-7`. Such a node
+    // belongs to its service, so the user must not be told that the file omits it.
+    const isInstance = ({ id }: NodeFacts): boolean =>
+      services.some((service) => service.id === /^(.+)-\d+$/.exec(id)?.[1]) && !this.#names.has(id);
     const nodes: NodeFacts[] = [];
     for (let cursor: string | null | undefined; cursor !== null; ) {
       const page: ResponseOf<'listNodes'> = await this.call('listNodes', {
         query: cursor === undefined ? {} : { cursor },
       });
-      nodes.push(...page.nodes);
+      nodes.push(...page.nodes.filter((node) => !isInstance(node)));
       cursor = page.cursor ?? null;
     }
     return { kind: 'led', id: clusterId, version: clusterVersion, managers, nodes, volumes };

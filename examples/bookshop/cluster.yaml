@@ -1,0 +1,16 @@
+# The three machines of the bookshop. See README.md.
+package: ../quorate-0.7.0.tgz
+prepare: ./prepare.sh
+settings:
+  allow: [exec]
+  allowServiceExec: true
+  backupEvery: 1h
+  backupTo: /var/backups/quorate
+machines:
+  m1: { ssh: root@one.example, address: 10.0.0.1, role: manager }
+  n2:
+    ssh: root@two.example
+    address: 10.0.0.2
+    # Traefik runs here, so your DNS record must point at this machine.
+    settings: { allow: [exec, container], allowNetwork: [host], allowPort: [80, 443] }
+  n3: { ssh: root@three.example, address: 10.0.0.3 }

@@ -1,0 +1,15 @@
+# The machines. Install or change them with: quorate cluster apply cluster.yaml
+package: ./quorate-0.7.0.tgz
+prepare: ./prepare.sh
+settings:
+  allow: [container]
+  backupEvery: 1h
+  backupTo: /var/backups/quorate
+machines:
+  a1:
+    ssh: root@one.example
+    address: 10.0.0.1
+    # Only this machine may run Traefik, so your DNS record stays correct.
+    settings: { allowNetwork: [host], allowPort: [80, 443] }
+  a2: { ssh: root@two.example, address: 10.0.0.2 }
+  a3: { ssh: root@three.example, address: 10.0.0.3 }

@@ -1,0 +1,54 @@
+/**
+ * docs/guides/first-deployment.md on empty machines that the user reaches only through SSH. The
+ * machines of the bed cannot run containers, so e2e/first-deployment.long.ts deploys the images.
+ */
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageVersion } from '../../src/shared/package.js';
+import t from '../exact-tap.js';
+import { containing } from '../pattern.js';
+import { runScript } from '../week/readme.js';
+import { runInBed } from './bed.js';
+import { editFile, getCommands, installGlobally, SECRETS } from './guide.js';
+import { packBuild } from './package.js';
+
+await runInBed(async (bed) => {
+  await t.test(
+    'the guide leads from empty machines to a cluster that accepts its files',
+    async (t) => {
+      const machines = await Promise.all(['one', 'two', 'three'].map((name) => bed.add(name)));
+      bed.setPrivateNetworkReachable(false);
+      // The machines have no internet.
+      for (const machine of machines)
+        await machine.run(`printf '#!/bin/sh\\necho "$*" >> /root/apt\\n' > /usr/local/bin/apt-get
+        chmod +x /usr/local/bin/apt-get`);
+      const env = { ...bed.env, ...installGlobally(join(bed.home, 'global')) };
+      const run = (command: string): Promise<string> => runScript(command, bed.home, env);
+      packBuild(join(bed.home, `quorate-${packageVersion()}.tgz`));
+      writeFileSync(join(bed.home, 'secrets.env'), SECRETS);
+
+      const [install, copy = '', ...commands] = getCommands(/^\d/);
+      t.equal(install, `npm install --global ./quorate-${packageVersion()}.tgz`);
+      await run(copy);
+      editFile(
+        join(bed.home, 'cluster.yaml'),
+        (text) => `node: ${process.execPath}\n${text.replaceAll('.example', '')}`,
+      );
+      for (const command of commands.filter((each) => !each.startsWith('docker '))) {
+        t.comment(command);
+        const isDeploy = command.includes('quorate apply');
+        await run(isDeploy ? `${command} --detach` : command);
+      }
+      const managers = machines.map(({ address }) => `https://${address}:7101`).join();
+      for (const service of ['traefik.proxy', 'hello.web', 'hello.worker'])
+        t.match(
+          await run(`quorate services show ${service} --json`),
+          containing(managers),
+          service,
+        );
+      for (const machine of machines)
+        t.match(await machine.run('cat /root/apt'), containing('docker.io'), 'prepare has run');
+      t.match(await run('quorate cluster apply cluster.yaml'), containing('nothing to change'));
+    },
+  );
+});

@@ -1,0 +1,24 @@
+/** The promise of docs/guides/first-deployment.md. Two long tests run its commands. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageVersion } from '../../../src/shared/package.js';
+import t from '../../exact-tap.js';
+import { getCommands } from '../../machines/guide.js';
+import { packageRoot } from '../../package-root.js';
+import { containing } from '../../pattern.js';
+
+t.test('the first release takes twelve commands, and a later release takes two', async (t) => {
+  t.equal(getCommands(/^\d/).length, 12);
+  t.equal(getCommands(/^Each later release/).length, 2);
+  t.equal(getCommands(/./).length, 14, 'no other section has commands');
+  for (const command of getCommands(/./)) t.notMatch(command, /&|;|\|\||\.sh\b/);
+});
+
+t.test('the examples name the packed file of this release', async (t) => {
+  for (const file of ['hello/cluster.yaml', 'hello/package.json', 'bookshop/cluster.yaml'])
+    t.match(
+      readFileSync(join(packageRoot(), 'examples', file), 'utf8'),
+      containing(`quorate-${packageVersion()}.tgz`),
+      file,
+    );
+});

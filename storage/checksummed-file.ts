@@ -5,8 +5,8 @@ import { syncDirectorySync } from '../system/sync.js';
 import { replaceFileSync } from './files.js';
 
 /**
- * A small file with a checksum and one JSON value. Synchronous, because callers must not continue
- * before the value is durable.
+ * Reads and writes a small file that holds a checksum and one JSON value. The functions are
+ * synchronous, because their callers must not continue before the value is durable.
  */
 
 const computeChecksum = (text: string): string => crc32(text).toString(16).padStart(8, '0');

@@ -14,31 +14,39 @@ interface KeyRange {
   last: Buffer;
 }
 
-/** This many bytes of a key name the kind of its record, such as finished tasks. */
+/**
+ * The first bytes of a key name the kind of its record, such as finished tasks. This is how many.
+ */
 const KIND_BYTES = 7;
 const TABLES_PER_SLICE = 8;
 /** LevelDB compacts level 1 until it is below this size. */
 const LEVEL_1_BYTES = 10 << 20;
 const LEVELS = 7;
 const POLL_MS = 50;
-/** No record has this key. Each write buffer spans it, because every batch writes the head. */
+/**
+ * No record has this key. It lies within the key range of every write buffer, because every batch
+ * writes the head.
+ */
 const UNUSED_KEY = Buffer.concat([HEAD_KEY, Uint8Array.of(0)]);
 
 /**
- * Returns the space of deleted records to the file system, which LevelDB otherwise does only after
- * many further writes. It works in small ranges of keys: given a large one, LevelDB may rewrite a
- * whole level before it frees any file.
+ * Returns the space of deleted records to the file system. Left to itself, LevelDB would do that
+ * only after many further writes. The compactor works on small ranges of keys, because LevelDB may
+ * rewrite a whole level before it frees any file if it is given a large range.
  */
 export class Compactor {
   /**
-   * The number of open read views. Nothing is compacted while one is open, because deleted records
-   * that a view can still read would move to the last level and stay there.
+   * The number of open read views. Nothing is compacted while a view is open, because deleted
+   * records that the view can still read would move to the last level and stay there.
    */
   openViews = 0;
-  /** An open iterator keeps the files that a compaction has replaced. */
+  /** While an iterator is open, LevelDB keeps the files that a compaction has replaced. */
   readonly openIterators = new Set<object>();
   readonly #database: Compactable;
-  /** The deleted keys of each kind, since its last compaction began. */
+  /**
+   * For each kind of record, the range of keys deleted since the last compaction of that kind
+   * began.
+   */
   readonly #deleted = new Map<string, KeyRange>();
 
   constructor(database: Compactable, isNew: boolean) {
@@ -68,7 +76,10 @@ export class Compactor {
     return bytes;
   }
 
-  /** Compacts ranges with deletions. One call at a time. Stops when the database is closed. */
+  /**
+   * Compacts the key ranges that have deletions. Only one call may run at a time. It stops when the
+   * database is closed.
+   */
   async run(): Promise<void> {
     if (this.#deleted.size === 0) return;
     for (const [kind, range] of [...this.#deleted]) {
@@ -79,20 +90,22 @@ export class Compactor {
         first = last;
       }
     }
-    // A write buffer becomes a table with its values and their deletions. If that lands in the last
-    // level, LevelDB rewrites it only when a newer table overlaps it. This last compaction also
-    // deletes the old files that an iterator kept open.
+    // LevelDB turns a write buffer into a table that holds both the values and their deletions. If
+    // that table lands in the last level, LevelDB rewrites it only when a newer table overlaps it.
+    // This last compaction also deletes the old files that an iterator kept open.
     if (this.#isOpen) await this.#database.del(UNUSED_KEY);
     await this.#compact(UNUSED_KEY, UNUSED_KEY);
   }
 
   async #compact(first: Uint8Array, last: Uint8Array): Promise<void> {
-    // Later iterators are not awaited, so that constant reads cannot prevent compaction.
+    // Wait only for the iterators that are open now, so that a constant stream of reads cannot
+    // prevent compaction.
     const earlier = [...this.openIterators];
     const isBlocked = (): boolean =>
       this.openViews > 0 ||
       earlier.some((iterator) => this.openIterators.has(iterator)) ||
-      // Let LevelDB's automatic compactions shrink level 1 first: manual ones would displace them.
+      // Let LevelDB's automatic compactions shrink level 1 first, because manual compactions would
+      // displace them.
       this.#levelBytes(1) > LEVEL_1_BYTES;
     while (this.#isOpen && isBlocked()) await sleep(POLL_MS);
     if (this.#isOpen) await this.#database.compactRange(first, last);
@@ -102,7 +115,7 @@ export class Compactor {
     return this.#database.status === 'open';
   }
 
-  /** The last key of each slice. */
+  /** Splits a range of keys into slices, and returns the last key of each slice. */
   #splitRange({ first, last }: KeyRange): Buffer[] {
     // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
     const starts = Array.from(

@@ -1,47 +1,70 @@
 /**
- * The port to a disk: an ordered key-value store with atomic batches, and beside it two slots and a
- * note of a few bytes each (position.ts). Implemented by LevelDB with a position file
- * (level-storage.ts) and by the simulator's disk (test/sim/disk.ts).
+ * The port to a disk. A device is an ordered key-value store with atomic batches. Beside the store
+ * it keeps two slots and a note, each a few bytes long (position.ts explains them). There are two
+ * implementations: LevelDB with a position file (level-storage.ts), and the simulator's disk
+ * (test/sim/disk.ts).
  */
 export interface Device {
-  /** The identity passed to `initialize`, as read at open; null if first boot is unfinished. */
+  /**
+   * The identity that was passed to `initialize`, as it was read when the device was opened. It is
+   * null if the first boot is unfinished.
+   */
   readonly identityBytes: Uint8Array | null;
-  /** As read at open; null for a slot that was never written. */
+  /**
+   * The two slots, as they were read when the device was opened. A slot that was never written is
+   * null.
+   */
   readonly slots: readonly [Uint8Array | null, Uint8Array | null];
-  /** As read at open; null if none was ever written. */
+  /** The note, as it was read when the device was opened, or null if no note was ever written. */
   readonly note: Uint8Array | null;
   /** Identifies this boot of the machine, because a note may be lost at a reboot. 0 if unknown. */
   readonly boot: number;
-  /** Why the database was quarantined, or null. Only identity, slots and note survive that. */
+  /**
+   * The reason why the database was quarantined, or null if it was not. Only the identity, the
+   * slots and the note survive a quarantine.
+   */
   readonly damage: string | null;
   /** Set if the device has dropped an unreadable last write, until `repaired` is called. */
   readonly droppedTail?: DroppedTail | null;
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
-  /** Stores the identity durably. First boot only, before any other write. */
+  /** Stores the identity durably. This is called only at first boot, before any other write. */
   initialize(identityBytes: Uint8Array): Promise<void>;
   /** Records durably that first boot is complete. From then on missing records are damage. */
   initialized(): Promise<void>;
   batch(): DeviceBatch;
-  /** Resolves when durable. One call at a time. A crash may tear this slot, but not the other. */
+  /**
+   * Writes a slot, and resolves when the slot is durable. Only one call may be pending at a time. A
+   * crash may tear the slot that is being written, but never the other slot.
+   */
   writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void>;
   /**
-   * Resolves when the operating system has the note: it survives this process, but not a crash of
-   * the machine. Copies `bytes` before it returns.
+   * Writes the note, and resolves when the operating system has it. From then on the note survives
+   * the end of this process, but not a crash of the machine. `bytes` is copied before the call
+   * returns.
    */
   writeNote(bytes: Uint8Array): Promise<void>;
-  /** The caller owns the bytes. Reads the current content if `view` is null. */
+  /**
+   * Reads one value from `view`, or from the current content if `view` is null. The caller owns the
+   * returned bytes.
+   */
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined;
-  /** Pages in key order, as of the call if `view` is null. The caller owns the bytes. */
+  /**
+   * Reads a range as pages of records, in key order. If `view` is null, the pages show the content
+   * at the time of the call. The caller owns the returned bytes.
+   */
   pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]>;
-  /** A consistent view of the content. Deleted data keeps its space until it is closed. */
+  /**
+   * Opens a consistent view of the content. Deleted data keeps its disk space until the view is
+   * closed.
+   */
   readView(): ReadView;
   close(): Promise<void>;
 }
 
 export interface DroppedTail {
   readonly description: string;
-  /** False if it looks like a write that was never finished. */
+  /** False if the dropped bytes look like a write that was never finished. */
   readonly isInDoubt: boolean;
 }
 
@@ -50,8 +73,8 @@ export interface DeviceBatch {
   put(key: Uint8Array, value: Uint8Array): void;
   delete(key: Uint8Array): void;
   /**
-   * Atomic. With `sync` it resolves when the batch is durable; without, a crash may lose the batch
-   * together with all later ones.
+   * Writes the batch atomically. With `sync`, the promise resolves when the batch is durable.
+   * Without `sync`, a crash may lose this batch together with all later batches.
    */
   write(sync: boolean): Promise<void>;
 }
@@ -62,7 +85,7 @@ export interface ReadView {
   close(): Promise<void>;
 }
 
-/** gte <= key < lt */
+/** Selects the records with gte <= key < lt. */
 export interface ScanRange {
   readonly gte: Uint8Array;
   readonly lt: Uint8Array;
@@ -70,7 +93,7 @@ export interface ScanRange {
   readonly limit: number;
   /** The approximate size of a page, which has at least one record. */
   readonly pageBytes: number;
-  /** Values are empty. */
+  /** If this is true, the records are returned with empty values. */
   readonly keysOnly: boolean;
 }
 

@@ -6,25 +6,27 @@ import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 import { StorageError } from './storage.js';
 
 /**
- * A data directory:
+ * A data directory can contain these files and folders:
  *
  *   db/        LevelDB
- *   position   term, vote and last batch of this server (position-file.ts)
- *   peers      addresses and last known starts of the other managers (peer-book.ts)
+ *   position   the term, vote and last batch of this server (position-file.ts)
+ *   peers      the addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
  *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   agent/     the token and the worker of an agent (src/agent/files.ts)
- *   volumes/   the volumes of an agent, if they cannot lie beside it (src/agent/volumes-dir.ts)
+ *   volumes/   an agent's volumes, if they cannot be kept beside the data directory
+ *              (src/agent/volumes-dir.ts)
  *   .gitignore keeps all of this out of Git (src/shared/git-ignore.ts)
- *   retired.N  the data of this disk as server N, before it joined again
+ *   retired.N  the data that this disk had as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
- *   damaged    why the database is damaged; exists while it is replaced
- *   db.tails/  the torn ends of LevelDB's files that were dropped (torn-tails.ts)
- *   in-doubt   a dropped end may have been acknowledged; exists until the head records that
+ *   damaged    says why the database is damaged; exists while the database is being replaced
+ *   db.tails/  the torn ends that were dropped from LevelDB's files (torn-tails.ts)
+ *   in-doubt   means that a dropped end may have been acknowledged; exists until the head has
+ *              recorded that doubt
  *   last-write what a start found wrong with the last write, for an alert (torn-tails.ts)
  *   db.damaged the damaged database, kept until the other managers have restored its data
- *   db.lock    exists while db/ is moved (prepareLockDirectory)
+ *   db.lock    exists while db/ is being moved (prepareLockDirectory)
  */
 export const POSITION = 'position';
 export const DATABASE = 'db';
@@ -54,7 +56,7 @@ export const RESERVE = 'reserve';
 export const KEYS = 'keys';
 export const VOLUMES = 'volumes';
 export const RETIRED = 'retired.';
-/** Entries that do not show whether the directory is in use. */
+/** These entries are ignored when deciding whether a directory is already in use. */
 const IGNORED: readonly string[] = [
   'lost+found',
   'agent',
@@ -75,13 +77,13 @@ export interface DataDirectory {
   readonly databasePath: string;
   /** First boot is not finished, so the database may be deleted. */
   readonly isNew: boolean;
-  /** Why the database must not be opened, or null. */
+  /** The reason why the database must not be opened, or null if it may be opened. */
   readonly damage: string | null;
 }
 
 /**
- * Examines the directory without opening the database. Creates it if it is missing. Rejects with a
- * StorageError if it is not a data directory.
+ * Examines the directory without opening the database, and creates the directory if it is missing.
+ * Rejects with a StorageError if the path is not a data directory.
  */
 export async function openDirectory(location: string): Promise<DataDirectory> {
   const path = resolve(location);
@@ -112,8 +114,8 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
         `${path} ${description} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
       );
     }
-    // An operator may have created it with a wider mode. A volume that belongs to another user
-    // keeps its mode.
+    // An operator may have created the directory with wider permissions. If it is a volume that
+    // belongs to another user, it keeps its permissions.
     await fsp.chmod(path, 0o700).catch(() => {});
     await writeFileDurably(
       join(path, CREATING),
@@ -132,20 +134,21 @@ export const openFailed = (path: string, error: unknown): StorageError =>
     { cause: error },
   );
 
-/** Keeps the reason, in case the replacement of the database is interrupted. */
+/** Stores the reason why the database is damaged, in case its replacement is interrupted. */
 export const markDamaged = (directory: DataDirectory, text: string): Promise<void> =>
   writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
 
-/** Called when the head records what was lost. */
+/** Removes the files that mark damage. Called once the head has recorded what was lost. */
 export async function unmarkDamaged(directory: DataDirectory): Promise<void> {
   for (const name of [DAMAGED, IN_DOUBT]) await fsp.rm(join(directory.path, name), { force: true });
   await syncPath(directory.path);
 }
 
 /**
- * Prepares a folder in which an empty LevelDB can be opened to take the lock of db/, without
- * opening the damaged database itself. The folder's LOCK is a hard link to that of db/, and fcntl
- * locks belong to the file, not its name. Resolves to null if db/ has no lock file.
+ * Prepares a folder in which an empty LevelDB can be opened in order to take the lock of db/,
+ * without opening the damaged database itself. This works because the folder's LOCK file is a hard
+ * link to db/LOCK, and an fcntl lock belongs to the file and not to its name. Resolves to null if
+ * db/ has no lock file.
  */
 export async function prepareLockDirectory(directory: DataDirectory): Promise<string | null> {
   const path = join(directory.path, LOCK);
@@ -162,8 +165,8 @@ export async function prepareLockDirectory(directory: DataDirectory): Promise<st
 }
 
 /**
- * Moves the database to db.damaged. If an interrupted repair has already moved one there, that one
- * is kept and this one deleted. The caller holds the lock.
+ * Moves the database to db.damaged. If an interrupted repair has already moved a database there,
+ * the earlier database is kept and the current database is deleted. The caller must hold the lock.
  */
 export async function quarantineDatabase(directory: DataDirectory): Promise<void> {
   const kept = join(directory.path, QUARANTINE);
@@ -182,7 +185,7 @@ export async function quarantineDatabase(directory: DataDirectory): Promise<void
 export const dropLock = (directory: DataDirectory): Promise<void> =>
   fsp.rm(join(directory.path, LOCK), { recursive: true, force: true });
 
-/** Called when all lost data is restored. */
+/** Deletes the quarantined database. Called when all lost data has been restored. */
 export const dropQuarantine = (directory: DataDirectory): Promise<void> =>
   fsp.rm(join(directory.path, QUARANTINE), { recursive: true, force: true });
 

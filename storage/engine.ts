@@ -40,7 +40,10 @@ import { Sweeper } from './sweeper.js';
 
 const PAGE_BYTES = 256 << 10;
 
-/** Opens the storage on any device. Rejects with a StorageError if it cannot be trusted. */
+/**
+ * Opens the storage on any device. Rejects with a StorageError if the device's data cannot be
+ * trusted.
+ */
 export async function openStorage(device: Device, options: EngineOptions): Promise<Storage> {
   const opened = await openDevice(device, options);
   const storage = new Engine(device, opened);
@@ -56,7 +59,10 @@ class Engine implements Storage {
   #headHash: number;
   #slotSequence: number;
   #nextSlot: 0 | 1;
-  /** The newest slot. Its `reach` limits which positions may be notes. Null before begin(). */
+  /**
+   * The position in the newest slot, or null before begin(). Its `reach` limits which later
+   * positions may be written as notes.
+   */
   #slot: Position | null = null;
   #nextGeneration: number;
   readonly #stages = new Set<Stage>();
@@ -96,8 +102,9 @@ class Engine implements Storage {
   }
 
   /**
-   * Writes the recovered position to a slot, before the first batch. Otherwise a slot from a write
-   * that a crash interrupted could refer to a lost batch, whose sequence number a new batch reuses.
+   * Writes the recovered position to a slot, before the first batch. Otherwise a slot that was left
+   * by a write that a crash interrupted could refer to a lost batch, and a new batch would reuse
+   * that batch's sequence number.
    */
   async begin(): Promise<void> {
     await this.#settle(withReach).catch((error: unknown) => {
@@ -189,8 +196,8 @@ class Engine implements Storage {
   }
 
   /**
-   * Writes a note if the newest slot allows it, else a slot. PERF: a synced slot for each batch
-   * would double the syncs (README.md).
+   * Writes the position as a note if the newest slot allows that, and otherwise as a slot. PERF:
+   * writing a synced slot for each batch would double the number of syncs (README.md).
    */
   #writePosition(position: Position): Promise<void> {
     const slot = this.#slot;
@@ -290,16 +297,16 @@ class Engine implements Storage {
       identity: { clusterId, incarnation },
     } = this.recovered;
     const view = device.readView();
-    // Read from the view rather than memory, because the view may already include the pending
-    // batch.
+    // Read the head from the view and not from memory, because the view may already include the
+    // pending batch.
     const head = decodeHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
     const range = toRange(
       stateKey(head.generation, ''),
       generationEnd(head.generation),
       PAGE_BYTES,
     );
-    // The same id always means the same state: the incarnation names the directory, the sequence
-    // its batch.
+    // The same id always means the same state, because the incarnation identifies the directory,
+    // and the sequence identifies a batch within that directory.
     const id = `${incarnation}/${head.sequence}`;
     const meta = overlay?.applied ?? head.applied;
     const records =

@@ -1,10 +1,11 @@
 /**
- * Atomic and durable writes of files. A file is replaced by writing a temporary file beside it,
- * syncing that, renaming it, and syncing the directory. After a crash or a power cut it then has
- * either its old or its new content. A path must have one writer at a time.
+ * Atomic and durable writes of files. To replace a file, we write a temporary file beside it, sync
+ * the temporary file, rename it, and sync the directory. After a crash or a power cut, the file
+ * then has either its old content or its new content. Each path must have only one writer at a
+ * time.
  *
- * All functions throw the errors of the file system. Workers and short commands load this module,
- * so it imports nothing else of storage/.
+ * All functions throw the errors of the file system. This module imports nothing else from
+ * storage/, because workers and short commands load it.
  */
 import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
@@ -12,7 +13,10 @@ import { dirname } from 'node:path';
 import { renameOverSync } from '../system/entries.js';
 import { syncDirectorySync, syncPath, writeAndSync, writeAndSyncSync } from '../system/sync.js';
 
-/** The temporary file that replaces `path`. A crash may leave it behind. */
+/**
+ * Returns the path of the temporary file that will replace `path`. A crash may leave that file
+ * behind.
+ */
 export const getNextPath = (path: string): string => `${path}.next`;
 
 /** Creates or replaces a small file. If the write fails, the old file is unchanged. */
@@ -45,9 +49,10 @@ export async function replaceFile(
 }
 
 /**
- * Writes only the temporary file, for a caller that cannot wait for a sync. Its readers must try
- * `getNextPath(path)` first, and recognize a torn content. The returned function completes the
- * replacement, unless `isNewest` reports that a later write has taken over the temporary file.
+ * Begins to replace a file by writing only the temporary file. This is for a caller that cannot
+ * wait for a sync. Readers of the file must try `getNextPath(path)` first, and must be able to
+ * recognize torn content. The returned function completes the replacement, unless `isNewest`
+ * reports that a later write has taken over the temporary file.
  */
 export function beginReplacement(
   path: string,
@@ -64,7 +69,10 @@ export function beginReplacement(
   };
 }
 
-/** Writes in place, which is not atomic. Use it where a torn content is harmless, as in a marker. */
+/**
+ * Writes a file in place, which is durable but not atomic. Use this where torn content is harmless,
+ * as in a marker file.
+ */
 export async function writeFileDurably(path: string, content: string | Uint8Array): Promise<void> {
   await writeAndSync(path, content);
   await syncPath(dirname(path));

@@ -7,13 +7,14 @@ import { syncPath } from '../system/sync.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 
-/** Holds the data until it is complete. */
+/** The folder that holds the data until the data is complete. */
 const UNFINISHED = 'filling';
 
 /**
- * Fills an empty directory from the chunks of a snapshot and the write that makes it live;
- * `createWrite` is called after the last chunk. If it rejects or is interrupted, the directory
- * still counts as empty. The state at index 0 is empty, so its write must name no snapshot.
+ * Fills an empty directory from the chunks of a snapshot, followed by the write that makes the
+ * snapshot live. `createWrite` is called after the last chunk. If this function rejects or is
+ * interrupted, the directory still counts as empty. The state at index 0 is empty, so the write for
+ * that index must not name a snapshot.
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'maxTailBytes'>,

@@ -5,8 +5,9 @@ import { HEAD_KEY } from './keys.js';
 import { readChecksum, damaged, encodeRecord, decodeRecord, writeUint53 } from './record.js';
 
 /**
- * The position of log and state after a batch. Every batch rewrites this one record, so it is
- * exactly as new as the last batch. Heads form a chain: each holds the checksum of the one before.
+ * The head is the record that says where the log and the state stand after a batch. Every batch
+ * rewrites the head, so the head is always exactly as new as the last batch. Heads form a chain, in
+ * which each head holds the checksum of the previous head.
  */
 export interface Head {
   /** Counts synced batches of this directory: 1, 2, 3, ... */
@@ -27,11 +28,14 @@ export interface Head {
   readonly damage?: string | null;
 }
 
-/** JSON, because it is small and people can read it in a hex dump. */
+/** Encodes the head as JSON, because the head is small and people can read JSON in a hex dump. */
 export const encodeHead = (head: Head): Buffer =>
   encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
 
-/** A head on disk. The configuration of `applied` is left out if it is that of `base`. */
+/**
+ * A head as it is stored on disk. The configuration of `applied` is left out if it is the same as
+ * the configuration of `base`.
+ */
 type StoredHead = readonly [
   position: readonly [
     sequence: number,
@@ -48,8 +52,8 @@ type StoredHead = readonly [
 ];
 
 /**
- * PERF: the head is most of a small batch, and a sync takes longer whenever the file needs another
- * block. So it has few names, and no repeated configuration.
+ * PERF: the head makes up most of a small batch, and a sync takes longer whenever the file needs
+ * another block. So the stored head uses few field names, and does not repeat a configuration.
  */
 export function serializeHead(head: Head): string {
   const { base, applied } = head;

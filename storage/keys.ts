@@ -19,12 +19,12 @@ const STATE_PREFIX_BYTES = 5;
 
 export const HEAD_KEY: Uint8Array = Buffer.from('h');
 export const IDENTITY_KEY: Uint8Array = Buffer.from('i');
-/** Sorts after every key of the table. */
+/** This key sorts after every key in the table above. */
 export const END_KEY: Uint8Array = Buffer.from('~');
 
 export const MAX_GENERATION = 0xffff_ffff;
 
-/** `index` up to 2^53 - 1. */
+/** Returns the key of a log entry. `index` may be up to 2^53 - 1. */
 export function logKey(index: LogIndex | number): Buffer {
   const key = Buffer.allocUnsafe(LOG_KEY_BYTES);
   key[0] = LOG;
@@ -50,7 +50,7 @@ export function stateKey(generation: number, key: string): Buffer {
   return bytes;
 }
 
-/** Sorts after every key of this generation. */
+/** Returns a key that sorts after every key of this generation. */
 export const generationEnd = (generation: number): Buffer =>
   generation === MAX_GENERATION ? Buffer.from('t') : stateKey(generation + 1, '');
 

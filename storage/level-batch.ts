@@ -1,7 +1,7 @@
 /**
- * Collects the operations for the array form of `batch` in `level`, which frees its native copy
- * with the write. The chained form keeps that copy until a full garbage collection, and V8 does not
- * know its size (findings/level-chained-batch.sh).
+ * Collects operations for the array form of `batch` in `level`. The array form frees its native
+ * copy of the data together with the write. The chained form would keep that copy until a full
+ * garbage collection, and V8 does not know how large the copy is (findings/level-chained-batch.sh).
  */
 import type { DeviceBatch } from './device.js';
 
@@ -9,12 +9,15 @@ export type Operation =
   | { readonly type: 'put'; readonly key: Buffer; readonly value: Buffer }
   | { readonly type: 'del'; readonly key: Buffer };
 
-/** Holds most batches. Only the part that was ever used takes memory. */
+/**
+ * The scratch buffer is large enough for most batches. Only the part of it that has ever been used
+ * takes up memory.
+ */
 const SCRATCH_BYTES = 4 << 20;
 
 /**
  * Returns a function that begins a batch. `write` must copy the values before it returns, because
- * the next batch reuses their memory. It may keep the keys.
+ * the next batch reuses their memory. `write` may keep the keys without copying them.
  */
 export function createBatches(
   write: (operations: Operation[], sync: boolean) => Promise<void>,

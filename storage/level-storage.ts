@@ -34,13 +34,20 @@ import { createBatches } from './level-batch.js';
 import { pinAddon } from './addon.js';
 import { type Compactable, Compactor } from './compactor.js';
 
-// At once, because a deployment may replace the addon's file before a database is opened.
+// Pin the addon immediately, because a deployment may replace the addon's file before a database is
+// opened.
 pinAddon();
 
 export interface LevelStorageOptions extends EngineOptions {
-  /** Created if missing; otherwise it must be empty or belong to this server. */
+  /**
+   * The data directory, which is created if it is missing. If it exists, it must be empty or belong
+   * to this server.
+   */
   readonly directory: string;
-  /** Whether the manager can get no peer while it runs. It then has a small write buffer. */
+  /**
+   * True if the manager cannot get any peers while it runs. Such a manager uses a small write
+   * buffer.
+   */
   readonly isAlone?: boolean;
   /** Called after each synced batch, for metrics. */
   readonly onSynced?: () => void;
@@ -48,7 +55,7 @@ export interface LevelStorageOptions extends EngineOptions {
 
 export interface LevelStorage extends Storage {
   readonly compactor: Compactor;
-  /** The torn write that this open has dropped, or null. */
+  /** The torn write that was dropped while opening the storage, or null if there was none. */
   readonly droppedTail: DroppedTail | null;
 }
 
@@ -76,7 +83,10 @@ const locked = (path: string, options?: ErrorOptions): StorageError =>
     options,
   );
 
-/** Rejects with `storageLocked` while another process uses the directory, even a damaged one. */
+/**
+ * Rejects with `storageLocked` while another process is using the directory, even if the directory
+ * is damaged.
+ */
 export const requireUnlocked = (path: string): Promise<void> =>
   withLock(
     { path, databasePath: join(path, DATABASE), isNew: false, damage: null },
@@ -123,7 +133,7 @@ async function withLock<Result>(
 
 type Database = Level<Buffer, Buffer>;
 
-/** What the sizes of a database depend on. */
+/** The options on which the sizes of a database's buffers depend. */
 type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
 const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
 
@@ -133,10 +143,10 @@ const UNSYNCED = { sync: false } as const;
 const OPEN_OPTIONS = {
   keyEncoding: 'buffer',
   valueEncoding: 'buffer',
-  // PERF: tasks are similar, so Snappy shrinks tables to a fifth; checksums and the disk cost time
-  // by the byte.
+  // PERF: tasks resemble each other, so Snappy shrinks tables to a fifth of their size. That saves
+  // time, because checksums and disk writes take time for every byte.
   compression: true,
-  // The system caches the files, so this saves only the decompression of a block.
+  // The operating system caches the files, so this cache saves only the decompression of a block.
   cacheSize: 2 << 20,
 } as const;
 
@@ -196,7 +206,8 @@ async function openChecked(
   const isComplete = (head: Head) => newest !== null && hasAllEntries(head, newest, slots);
   const acknowledged = newest?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
   const findTails = () => checkFiles(directory, acknowledged);
-  // Without the lock, a tail may be a write that another process is making.
+  // Tails are dropped only while holding the lock. Without the lock, what looks like a torn tail
+  // may be a write that another process is making.
   const droppedTail =
     (await findTails()).length === 0
       ? await dropTails(directory, [], isComplete)
@@ -207,8 +218,8 @@ async function openChecked(
 }
 
 /**
- * Replaces a damaged database with an empty one, because LevelDB does not report which records it
- * lost. Rejects if the slots do not suffice for a repair.
+ * Replaces a damaged database with an empty database, because LevelDB does not report which records
+ * it has lost. Rejects if the slots do not hold enough information for a repair.
  */
 async function replaceDatabase(
   directory: DataDirectory,
@@ -225,7 +236,10 @@ async function replaceDatabase(
   });
 }
 
-/** Replaces a database that an interrupted first boot left corrupt; it acknowledged nothing. */
+/**
+ * Creates the database. If an interrupted first boot has left a corrupt database, that database is
+ * replaced, which is safe because nothing was acknowledged yet.
+ */
 async function createDatabase(directory: DataDirectory, owner: Owner): Promise<Database> {
   try {
     return await openDatabase(directory, owner, true);
@@ -274,8 +288,8 @@ async function checkFiles(directory: DataDirectory, acknowledged: number): Promi
       },
     );
     if (typeof found !== 'string') return found;
-    // The lock is not held yet. If another process changed the files meanwhile, check again;
-    // opening will then fail with storageLocked.
+    // This process does not hold the lock yet. If another process has changed the files meanwhile,
+    // check them again. Opening the database will then fail with storageLocked.
     const after = await readManifestVersion(directory);
     if (after === before) throw damaged(`The database in ${directory.path} is damaged: ${found}`);
     before = after;
@@ -348,8 +362,8 @@ class LevelDevice implements Device {
     return unmarkDamaged(this.#directory);
   }
 
-  // `level` copies the values at once, unless it is opening. A device gets an open database, and
-  // must never reopen it.
+  // `level` copies the values immediately, unless the database is still opening. A device is
+  // therefore given a database that is already open, and must never reopen it.
   readonly batch = createBatches((operations, sync) => {
     let written = this.#database.batch(operations, sync ? SYNCED : UNSYNCED);
     const deleted = operations.filter(({ type }) => type === 'del');
@@ -379,8 +393,8 @@ class LevelDevice implements Device {
   }
 
   pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
-    // Created here rather than at the first page, because an iterator reads the content as of its
-    // creation.
+    // The iterator is created here and not at the first page, because an iterator sees the content
+    // as it was when the iterator was created.
     const iterator = this.#database.iterator({
       gte: range.gte as Buffer,
       lt: range.lt as Buffer,
@@ -422,7 +436,10 @@ class LevelReadView implements ReadView {
   }
 }
 
-/** PERF: the most records of one native call. Usually highWaterMarkBytes ends a page earlier. */
+/**
+ * PERF: the maximum number of records that one native call returns. Usually highWaterMarkBytes ends
+ * a page earlier.
+ */
 const PAGE_RECORDS = 1000;
 const NO_VALUE: Uint8Array = new Uint8Array(0);
 
@@ -441,9 +458,9 @@ async function* readIterator(
     for (;;) {
       const page = await iterator.nextv(PAGE_RECORDS);
       if (page.length === 0) return;
-      // PERF: changed in place. If pairs from an array literal outlive a few scavenges, as beside the
-      // load of a snapshot, V8 allocates all later ones in the old generation. There they kept 50 MiB
-      // of dead keys alive until the next major collection.
+      // PERF: the records are changed in place. If pairs that come from an array literal outlive a
+      // few scavenges, as they do while a snapshot is loading, V8 allocates all later pairs in the
+      // old generation. There they kept 50 MiB of dead keys alive until the next major collection.
       if (keysOnly) for (const record of page) record[1] = NO_VALUE;
       yield page;
     }

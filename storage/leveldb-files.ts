@@ -17,25 +17,27 @@ import { isRecordIntact } from './record.js';
 
 /**
  * Verifies LevelDB's files before LevelDB opens them. LevelDB 1.20, as it is built here, never
- * checks the checksums of tables: after a flipped bit it returns wrong values, silently loses keys,
- * or aborts the process. It skips the damaged parts of a write-ahead file, and then deletes the file.
+ * checks the checksums of its tables. After a flipped bit, it returns wrong values, silently loses
+ * keys, or aborts the process. In a write-ahead file, it skips the damaged parts and then deletes
+ * the file.
  */
 
 /** The end of a file, which a crash may have left unfinished (docs/decisions/disks.md). */
 export interface TornTail {
   readonly file: string;
   readonly offset: number;
-  /** Whether it could also be a batch that was synced, and was damaged later. */
+  /** Whether the tail could also be a batch that was synced, and was damaged later. */
   readonly isInDoubt: boolean;
-  /** The head that is left without the tail. Null if the tail cannot hold the last batch. */
+  /** The head that remains if the tail is dropped. Null if the tail cannot hold the last batch. */
   readonly head: Head | null;
-  /** What makes the tail whole again. Empty if that is impossible. */
+  /** The corrections that would make the tail whole again. Empty if that is impossible. */
   readonly corrections: readonly Correction[];
 }
 
 /**
- * Returns a description of the first damage, or else the tails to drop. `acknowledged` is the
- * sequence of the newest head that is known to be acknowledged. Changes nothing.
+ * Inspects LevelDB's files without changing them. Returns a description of the first damage that it
+ * finds, or else the tails to drop. `acknowledged` is the sequence number of the newest head that
+ * is known to be acknowledged.
  */
 export async function inspectFiles(
   path: string,
@@ -76,8 +78,8 @@ export async function inspectFiles(
 
 /**
  * PERF: when glibc frees a block of up to 32 MiB, it raises its thresholds for returning memory to
- * the system, for the life of the process (mallopt(3)). A larger block does not have that effect, and
- * its untouched pages cost nothing.
+ * the system, for the rest of the life of the process (mallopt(3)). So we allocate a larger block,
+ * which does not have that effect. The pages of the block that are never touched cost nothing.
  */
 const allocatePages = (bytes: number): Buffer =>
   Buffer.allocUnsafeSlow(bytes === 0 ? 0 : Math.max(bytes, 33 << 20));
@@ -114,12 +116,14 @@ async function inspectLogs(
     const last = findHeads(before).at(-1) ?? (await readTableHead(path, manifest));
     if (last === undefined) return damage;
     const head = toHead(last);
-    // Unwritten space can show the records of a deleted file, which are older.
+    // Space that was never written can still show the records of a deleted file. Those records are
+    // older, so they are ignored.
     const following = tail.records.filter(
       (record) => (parseBatch(record)[0]?.sequence ?? 0) > last.sequence,
     );
-    // Only batches of deletions are not synced, and LevelDB appends nothing during a sync. So the
-    // pending batch may be whole behind a torn one, but nothing can follow it.
+    // Every batch is synced unless it has only deletions, and LevelDB appends nothing during a
+    // sync. So the pending batch may be intact behind a torn batch, but nothing can follow the
+    // pending batch.
     if (following.slice(0, -1).some(hasPut)) return damage;
     const newer = findHeads(logs.slice(index + 1).flatMap(({ records }) => records)).map(toHead);
     if (
@@ -128,8 +132,8 @@ async function inspectLogs(
       )
     )
       return damage;
-    // LevelDB does not sync a file when it begins the next one. If the heads continue there, the tail
-    // held deletions, or else a part of a snapshot.
+    // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
+    // the next file, then the tail held either deletions or a part of a snapshot.
     const isNeeded =
       newer.length > 0
         ? newer.some(({ generation }) => generation !== head.generation)
@@ -142,13 +146,17 @@ async function inspectLogs(
         head: newer.length === 0 ? head : null,
         corrections: findCorrections(await fsp.readFile(join(path, file))),
       });
-    // A short file is an older database, which recover.ts detects and repairs at a lower cost.
+    // A file that merely ends early amounts to an older database, which recover.ts detects and
+    // repairs at a lower cost.
     else if (tail.fault !== 'short' || following.length > 0) return damage;
   }
   return tails;
 }
 
-/** LevelDB's checksums locate flipped bits, and those of the records confirm the result. */
+/**
+ * Finds the corrections for flipped bits. LevelDB's checksums locate the bits, and the checksums of
+ * our own records confirm the result.
+ */
 function findCorrections(file: Buffer): readonly Correction[] {
   const { records, tail, corrections } = readLog(file, true);
   const isIntact = (batch: readonly KeyVersion[]): boolean =>
@@ -163,7 +171,10 @@ const hasPut = (record: Buffer): boolean => parseBatch(record).some(({ value }) 
 const findHeads = (records: readonly Buffer[]): KeyVersion[] =>
   records.flatMap((record) => parseBatch(record).filter(isHead));
 
-/** The head has the lowest key, so the manifest shows which table has the newest one. */
+/**
+ * Reads the newest head in the tables. The head has the lowest key, so the manifest shows which
+ * table holds the newest head.
+ */
 async function readTableHead(path: string, { tables }: Manifest): Promise<KeyVersion | undefined> {
   const [newest] = [...tables]
     .filter(([, { smallest }]) => isHead(smallest))

@@ -8,12 +8,12 @@ type Change = readonly [key: Uint8Array, value: Uint8Array | null];
 /** Reads a device as if changes of the state had been written to it. */
 export class Overlay implements Pick<Device, 'get' | 'pages'> {
   readonly #device: Device;
-  /** One for each key, in order of key. */
+  /** The changes, with one change for each key, sorted by key. */
   readonly #changes: readonly Change[];
 
   constructor(device: Device, generation: number, changes: readonly StateChange[]) {
     this.#device = device;
-    // As in a batch, the last change of a key counts.
+    // If a key is changed several times, the last change counts, as it does in a batch.
     const newest = new Map(changes.map(({ key, value }) => [key, value]));
     this.#changes = Array.from(newest, ([name, value]): Change => {
       const key = stateKey(generation, name);
@@ -26,7 +26,7 @@ export class Overlay implements Pick<Device, 'get' | 'pages'> {
     return change === undefined ? this.#device.get(key, view) : (change[1] ?? undefined);
   }
 
-  /** Only for ranges in ascending order and without a limit. */
+  /** This supports only ranges that are in ascending order and have no limit. */
   async *pages(...[range, view]: Parameters<Device['pages']>): AsyncGenerator<DeviceRecord[]> {
     const changes = this.#changes.filter(
       ([key]) => Buffer.compare(key, range.gte) >= 0 && Buffer.compare(key, range.lt) < 0,

@@ -7,22 +7,22 @@ import { formatChecksummed, readChecksummed, writeChecksummed } from './checksum
 /** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface BootRecord {
   readonly number: number;
-  /** Random, so that two copies of a disk never make the same boot record. */
+  /** A random value, so that two copies of a disk never produce the same boot record. */
   readonly nonce: string;
   /** The nonces of a bounded selection of earlier boots, by number. Absent at first boot. */
   readonly earlier?: { readonly [number: number]: string };
 }
 
-/** A peer's finding that this disk is a copy. */
+/** Records that a peer has found this disk to be a copy. */
 export interface DiskRejection {
   readonly code: 'diskRolledBack' | 'diskCopied';
   readonly text: string;
 }
 
-/** The finding that the state on this disk differs from that of a majority of the managers. */
+/** Records that the state on this disk differs from the state of a majority of the managers. */
 export interface Divergence {
   readonly revision: number;
-  /** The kinds of records that differed: their keys up to the first slash. */
+  /** The kinds of records that differed. A kind is the part of a key up to the first slash. */
   readonly kinds: readonly string[];
 }
 
@@ -40,8 +40,8 @@ interface Content {
  */
 export class PeerStore {
   /**
-   * Why the file could not be read, or null. The store then starts empty, which is tolerable
-   * because this file is only a second line of defence after the log.
+   * The reason why the file could not be read, or null. If it could not be read, the store starts
+   * empty. That is tolerable, because this file is only a second line of defence after the log.
    */
   readonly damage: string | null;
   readonly #path: string;
@@ -75,9 +75,10 @@ export class PeerStore {
   }
 
   /**
-   * Saves the boots seen. They survive a process crash once this returns, and a power cut after
-   * `flush`. The sync runs in the background, because on a slow disk each restart of a peer would
-   * otherwise hold up the leader's heartbeats. Throws the error of the file system.
+   * Saves the boots that this manager has seen. They survive a crash of the process once this
+   * method returns, and they survive a power cut after `flush`. The sync runs in the background,
+   * because on a slow disk each restart of a peer would otherwise hold up the leader's heartbeats.
+   * Throws the error of the file system.
    */
   save(seen: ReadonlyMap<ServerId, BootRecord>): void {
     const content = { ...this.#content, seen: Object.fromEntries(seen) };
@@ -93,7 +94,10 @@ export class PeerStore {
     return this.#syncing;
   }
 
-  /** Durable when it returns, as are the methods below. Throws the error of the file system. */
+  /**
+   * Saves the address book. Like the methods below, this method returns only when the change is
+   * durable, and throws the error of the file system.
+   */
   saveBook(book: Content['book']): void {
     this.#write({ ...this.#content, book });
   }
@@ -114,7 +118,7 @@ export class PeerStore {
     this.#write({ ...this.#content, divergence });
   }
 
-  /** Keeps only `book`: after a recovery this disk defines the cluster. */
+  /** Forgets everything except `book`, because after a recovery this disk defines the cluster. */
   reset(book: Content['book']): void {
     this.#write({ seen: {}, book });
   }
@@ -126,8 +130,8 @@ export class PeerStore {
 }
 
 /**
- * Returns the next boot of this disk, which is durable by then. If the file cannot be read, the
- * count starts again at 1, and the other managers reject this disk with advice for the operator.
+ * Records the next boot of this disk durably, and returns it. If the file cannot be read, the count
+ * starts again at 1. The other managers will then reject this disk, with advice for the operator.
  */
 export function recordBoot(
   directory: string,

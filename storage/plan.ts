@@ -5,9 +5,9 @@ import { hashMeta, type Head } from './head.js';
 import type { StorageBatch } from './storage.js';
 
 /**
- * The changes on disk that a batch needs, computed from the head and the batch. All write requests
- * become one truncation and one run of new entries, so an entry that a later write of the same
- * batch truncates is never written.
+ * The changes that a batch makes on disk, computed from the head and the batch. All write requests
+ * in the batch are merged into one truncation and one run of new entries. So if a later request in
+ * the same batch truncates an entry, that entry is never written.
  */
 export interface WritePlan {
   readonly hardState: HardState;
@@ -50,7 +50,10 @@ function checkHardState(current: HardState, before: HardState): void {
   );
 }
 
-/** Returns null if nothing changes. Throws a plain Error if the batch breaks the contract. */
+/**
+ * Plans the changes for a batch, or returns null if nothing changes. Throws a plain Error if the
+ * batch breaks the contract of the storage port.
+ */
 export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): WritePlan | null {
   const log = new LogModel(head, recordAt);
   let hardState = head.hardState;
@@ -133,7 +136,10 @@ export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): 
   return log.plan(hardState, snapshot, applied, includeState);
 }
 
-/** The log after the batch: old records up to #kept, then new entries. */
+/**
+ * A model of the log as it will be after the batch: the old records up to #kept, followed by the
+ * new entries.
+ */
 class LogModel {
   readonly #head: Head;
   readonly #recordAt: RecordAt;
@@ -244,7 +250,9 @@ class LogModel {
     this.#baseHash = hash;
   }
 
-  /** PERF: one literal is 400 times as fast as a spread with four more fields (Node 20). */
+  /**
+   * PERF: a single object literal is 400 times as fast as a spread with four more fields (Node 20).
+   */
   plan(
     hardState: HardState,
     snapshot: SnapshotMeta | null,
@@ -284,7 +292,7 @@ const sameMeta = (a: SnapshotMeta, b: SnapshotMeta): boolean =>
   a === b ||
   (a.index === b.index && a.term === b.term && sameConfiguration(a.configuration, b.configuration));
 
-/** Throws if the caller broke a rule of the port. Nobody catches it. */
+/** Throws if the caller has broken a rule of the storage port. Nobody catches this error. */
 export function assert(
   condition: boolean,
   rule: string,

@@ -11,14 +11,20 @@ import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 
 const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');
-/** Header, two slots, note. */
+/** The file has four blocks: the header, two slots and the note. */
 const BLOCKS = 4;
-/** Older formats had no note. Their header is read, so that the error can name the version. */
+/**
+ * Older formats had no note. Their header is still read, so that the error message can name the
+ * version.
+ */
 const MIN_BLOCKS = 3;
 const NOTE = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
-/** The file `position`: identity header, two synced slots and an unsynced note; 4 KiB each. */
+/**
+ * The file `position`. It holds a header with the identity, two synced slots and an unsynced note,
+ * each of which takes 4 KiB.
+ */
 export class PositionFile {
   readonly identityBytes: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
@@ -79,7 +85,10 @@ export class PositionFile {
     );
   }
 
-  /** PERF: synchronous; a write to the page cache takes a tenth of a trip to the thread pool. */
+  /**
+   * PERF: this writes synchronously, because a write to the page cache takes a tenth of the time of
+   * a trip to the thread pool.
+   */
   async writeNote(bytes: Uint8Array): Promise<void> {
     checkWritten(
       fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES),
@@ -93,7 +102,9 @@ export class PositionFile {
   }
 }
 
-/** The parts of a position file. `identityBytes` is null if its header is damaged. */
+/**
+ * Splits a position file into its parts. `identityBytes` is null if the file's header is damaged.
+ */
 export function parsePositionFile(
   content: Buffer,
 ): Pick<Device, 'identityBytes' | 'slots' | 'note'> {

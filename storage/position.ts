@@ -1,23 +1,27 @@
 /*
- * The position file. Suppose that LevelDB silently loses its last batches, or somebody puts back an
- * old copy. The database looks sound, but the server has forgotten votes and acknowledgements. So
- * each batch is also recorded in a file beside it. Syncing that every time would double the syncs
- * of a commit, so the file has two kinds of places:
+ * The position file. Suppose that LevelDB silently loses its last batches, or that somebody puts
+ * back an old copy of the database. The database looks sound, but the server has forgotten votes
+ * and acknowledgements. To detect that, each batch is also recorded, as a *position*, in a file
+ * beside the database. Syncing that file every time would double the syncs of a commit, so the file
+ * has two kinds of places for a position:
  *
- *   slot   Synced. For a new term, a vote, the first entry of a term, or a batch beyond the last
- *          slot's *reach* of 64 batches and 128 entries. Two alternate, so a torn write leaves one.
- *   note   Not synced. For all other batches. It survives the process, but perhaps not a reboot.
+ * - A *slot* is synced. It is used for a new term, a vote, the first entry of a term, or a batch
+ *   beyond the last slot's *reach*, which is 64 batches and 128 entries. There are two slots that
+ *   are written in turn, so a torn write leaves the other slot intact.
+ * - The *note* is not synced. It is used for all other batches. The note survives the end of the
+ *   process, but may not survive a reboot.
  *
- * The newest readable one counts. It is written in parallel with its batch, and a crash may leave
- * either without the other. So it names two heads: the acknowledged one, and the pending one.
+ * The newest readable position is the position that counts. A position is written in parallel with
+ * its batch, and a crash may keep either of the two without the other. So a position names two
+ * heads (head.ts): the acknowledged head and the pending head.
  *
- * - Term and vote change only with a slot, so no reboot loses them.
- * - The file is *exact* during the same boot of the machine, unless its note is damaged, and after
- *   a clean close, whose slot has no reach. The database may then be at either head, or one batch
- *   further.
- * - Otherwise the database may be ahead by the reach and one batch. If it is lost too, the server
- *   must assume that it has acknowledged the whole reach.
- * - A database behind the acknowledged head has lost data (storage/repair.ts).
+ * - The term and the vote change only together with a slot, so no reboot can lose them.
+ * - The file is *exact* if no later position can have been lost. That is the case during the same
+ *   boot of the machine, unless the note is damaged. It is also the case after a clean close, which
+ *   writes a slot without a reach. The database may then be at either head, or one batch further.
+ * - If the file is not exact, the database may be ahead of it by the reach plus one batch. If the
+ *   database is lost too, the server must assume that it has acknowledged the whole reach.
+ * - If the database is behind the acknowledged head, it has lost data (storage/repair.ts).
  *
  * Reasons: docs/decisions/disks.md#position-notes.
  */
@@ -30,30 +34,36 @@ import type { Head } from './head.js';
 import { getUint53, setUint53 } from './record.js';
 
 export interface Position {
-  /** Counts slots and notes together. The valid position with the largest number is the newest. */
+  /**
+   * Numbers all positions, in slots and notes alike. The valid position with the largest number is
+   * the newest.
+   */
   readonly slotSequence: number;
   readonly acknowledged: { readonly sequence: number; readonly hash: number };
-  /** Equal to `acknowledged` if no write was pending. */
+  /** The head of the pending batch. It equals `acknowledged` if no write was pending. */
   readonly next: { readonly sequence: number; readonly hash: number };
-  /** The hard state of `next`. A repair uses it when the database is lost. */
+  /** The term and vote of the head `next`. A repair uses them when the database is lost. */
   readonly term: number;
   readonly vote: number;
   /** The end of the log, or of the entries that a current repair still has to restore. */
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly lastHash: number;
-  /** The last batch and index that may be written without a synced slot. Notes repeat it. */
+  /**
+   * The last batch and the last log index that may be written without a new synced slot. A note
+   * repeats the reach of its slot.
+   */
   readonly reach: { readonly sequence: number; readonly index: number };
-  /** The boot of the machine that wrote it (Device.boot). */
+  /** The boot of the machine during which this position was written (Device.boot). */
   readonly boot: number;
 }
 
 export type Slots = Pick<Device, 'slots' | 'note' | 'boot'>;
 
 /**
- * How many batches and log entries may follow a slot with notes only. Small, because a server that
- * loses its database in a crash of the machine must assume that it acknowledged all of them, and
- * cannot vote until they are restored.
+ * How many batches and log entries may follow a slot with only notes to record them. The numbers
+ * are small, because a server that loses its database in a crash of the machine must assume that it
+ * has acknowledged all of those entries, and cannot vote until they are restored.
  */
 const REACH_BATCHES = 64;
 const REACH_ENTRIES = 128;
@@ -117,13 +127,16 @@ export function newestPosition({ slots, note }: Pick<Slots, 'slots' | 'note'>): 
   return newest;
 }
 
-/** The unreadable slot, or else the older one. */
+/** Chooses the slot to write next: an unreadable slot if there is any, or else the older slot. */
 export function slotToOverwrite({ slots }: Pick<Slots, 'slots'>): 0 | 1 {
   const [a, b] = [decodePosition(slots[0]), decodePosition(slots[1])];
   return a === null || (b !== null && a.slotSequence < b.slotSequence) ? 0 : 1;
 }
 
-/** The position with no write pending: `next` equals `acknowledged`, and no note may follow. */
+/**
+ * Returns the position for a time when no write is pending. Its `next` equals `acknowledged`, and
+ * no note may follow it.
+ */
 export function settledPosition(
   head: Head,
   hash: number,
@@ -153,7 +166,7 @@ export const noteSuffices = (slot: Position, position: Position): boolean =>
   position.next.sequence <= slot.reach.sequence &&
   position.lastIndex <= slot.reach.index;
 
-/** The same position for a slot that notes may follow. */
+/** Returns the same position with a reach, for a slot that may be followed by notes. */
 export const withReach = (position: Position): Position => ({
   ...position,
   reach: {
@@ -170,8 +183,8 @@ export function isExact(newest: Position, { note, boot }: Slots): boolean {
 }
 
 /**
- * Whether it is certain that no entry after this head was acknowledged. A batch is acknowledged
- * only after its position was written.
+ * Returns whether it is certain that no entry after this head was acknowledged. This relies on the
+ * rule that a batch is acknowledged only after its position has been written.
  */
 export const hasAllEntries = (head: Head, newest: Position, slots: Slots): boolean =>
   isExact(newest, slots) &&

@@ -17,12 +17,16 @@ export async function verifyState(device: Device, head: Head, visit?: StateVisit
     }
 }
 
-/** PERF: LevelDB decompresses the next page in its own thread while the caller uses this one. */
+/**
+ * Requests each page ahead of time. PERF: LevelDB decompresses the next page in its own thread
+ * while the caller uses the current page.
+ */
 export async function* readAhead<T>(pages: AsyncGenerator<T>): AsyncGenerator<T> {
   try {
     for (let page = await pages.next(); page.done !== true; ) {
       const next = pages.next();
-      // If the caller stops early, nobody awaits it.
+      // If the caller stops early, nobody will await this promise, so its rejection is handled
+      // here.
       next.catch(() => undefined);
       yield page.value;
       page = await next;
@@ -45,7 +49,7 @@ export async function newestGeneration(device: Device): Promise<number> {
   return 0;
 }
 
-/** Adds to an error of the device what was being read. */
+/** Passes the pages on. If the device fails, this adds to the error what was being read. */
 export async function* readPages<T>(
   pages: AsyncIterable<T>,
   description: string,

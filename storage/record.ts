@@ -5,14 +5,14 @@ import { describeKey } from './keys.js';
 import { StorageError } from './storage.js';
 
 /**
- * A value on disk is checksum(4) body. The checksum is CRC-32 over key and body, so it finds a
- * changed bit in either, and a value under a wrong key. LevelDB returns such values without an
- * error.
+ * A value on disk is checksum(4) body. The checksum is a CRC-32 over the key and the body, so it
+ * detects a changed bit in either of them, and also a value that is stored under the wrong key.
+ * LevelDB itself returns such values without an error.
  */
 const CHECKSUM_BYTES = 4;
 
-// What the operator should do: after damage in a running process, after damage that cannot be
-// repaired, and the same for a single manager.
+// Advice for the operator in three situations: damage that is found by a running process, damage
+// that cannot be repaired, and damage that cannot be repaired in a cluster with a single manager.
 const RESTART_ADVICE =
   'Start the manager again: it restores its data from the other managers if that is safe, and reports if it is not.';
 const REPLACE_ADVICE =
@@ -24,7 +24,10 @@ export const SALVAGE_ADVICE =
 const createDamageError = (text: string, cause?: unknown): StorageError =>
   new StorageError('storageDamaged', text, cause === undefined ? undefined : { cause });
 
-/** Damage found while reading. openDevice catches it and repairs the directory if it can. */
+/**
+ * Creates the error for damage that is found while reading. openDevice catches this error, and
+ * repairs the directory if it can.
+ */
 export const damaged = (description: string, cause?: unknown): StorageError =>
   Object.assign(createDamageError(`${description}. ${RESTART_ADVICE}`, cause), { description });
 
@@ -36,8 +39,8 @@ export const HARD_STATE_UNKNOWN =
   'no slot of the position file can be read, so the newest term and vote that this server gave are not known';
 
 /**
- * Damage that nothing can repair: the directory stays as it is. `isSingleManager` means that the
- * cluster has no other manager.
+ * Creates the error for damage that nothing can repair. The directory is left as it is.
+ * `isSingleManager` means that the cluster has no other manager.
  */
 export const unrepairable = (
   cause: StorageError,
@@ -58,7 +61,10 @@ export const isRecordIntact = (
   body = value.subarray(CHECKSUM_BYTES),
 ): boolean => value.byteLength >= CHECKSUM_BYTES && readChecksum(value) === crc32(body, crc32(key));
 
-/** Returns the body, a view of `value`. Throws `storageDamaged`, which names the record. */
+/**
+ * Verifies a record and returns its body, as a view of `value`. Throws a `storageDamaged` error
+ * that names the record.
+ */
 export function decodeRecord(key: Uint8Array, value: Uint8Array): Uint8Array {
   const body = value.subarray(CHECKSUM_BYTES);
   if (!isRecordIntact(key, value, body)) {
@@ -69,23 +75,27 @@ export function decodeRecord(key: Uint8Array, value: Uint8Array): Uint8Array {
   return body;
 }
 
-/** The checksum of a checksummed value, by which the next log record or head refers to it. */
+/**
+ * Returns the checksum that is stored in a value. The next log record or head uses this checksum to
+ * refer to the value.
+ */
 export const readChecksum = (value: Uint8Array): number =>
   new DataView(value.buffer, value.byteOffset, value.byteLength).getUint32(0);
 
 /**
- * The body of a log record: index(8) term(8) dataLength(4) previousHash(4) entry (raft/codec.ts).
- * previousHash is the checksum of the record before it, or the hash of the base. A missing, old or
- * foreign record breaks the chain.
+ * The body of a log record is index(8) term(8) dataLength(4) previousHash(4) entry (raft/codec.ts).
+ * previousHash is the checksum of the previous record, or the hash of the base for the first
+ * record. The records thus form a chain, which breaks if a record is missing, outdated or from
+ * another log.
  */
 const LOG_HEADER_BYTES = 24;
 
-/** A larger buffer is freed when the next value does not need it. */
+/** A buffer above this size is freed as soon as the next value does not need it. */
 const MAX_RETAINED_BYTES = 1 << 20;
 
 /**
- * Adds the checksum to values. Every call uses the same buffer, so a result is valid until
- * the next call. PERF: touching fresh memory for each batch costs more than writing to it.
+ * Adds the checksum to values. Every call uses the same buffer, so a result is valid only until the
+ * next call. PERF: touching fresh memory for each batch would cost more than the writing itself.
  */
 export class RecordEncoder {
   #buffer: Buffer;
@@ -147,7 +157,7 @@ export interface LogRecord {
   readonly dataBytes: number;
   readonly previousHash: number;
   readonly hash: number;
-  /** Not decoded, because recovery keeps few of the records that it reads. */
+  /** The entry is left encoded, because recovery keeps only a few of the records that it reads. */
   readonly encoded: Uint8Array;
 }
 

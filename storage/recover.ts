@@ -36,14 +36,18 @@ export interface EngineOptions {
   readonly serverId: ServerId;
   /** The initial configuration. Used at first boot only. */
   readonly bootstrap: Configuration;
-  /** The most data that `recovered.tail` holds, but at least one entry. */
+  /**
+   * The maximum bytes of data in `recovered.tail`. The tail holds at least one entry, even if that
+   * entry is larger.
+   */
   readonly maxTailBytes: number;
   /**
-   * Lets the caller see the records that an open reads to verify them. It is called before each
-   * pass. A repair begins a new one, and only the last pass shows the state that was opened.
+   * Lets the caller see the state records that are read for verification while the storage is being
+   * opened. This function is called before each pass over the records. A repair begins a new pass,
+   * and only the last pass shows the state that was really opened.
    */
   readonly visitState?: () => StateVisitor;
-  /** Called at first boot. */
+  /** Returns a random incarnation for a new directory. Called at first boot. */
   readonly randomIncarnation: () => string;
 }
 
@@ -61,15 +65,22 @@ export interface OpenResult {
   readonly logSizes: readonly LogSize[];
   /** The next generation that was never used on this device. */
   readonly nextGeneration: number;
-  /** The first log record on disk. It may precede the base, because deletion is deferred. */
+  /**
+   * The index of the first log record on disk. It may be before the base of the log, because
+   * compacted records are deleted later.
+   */
   readonly oldestRecord: number;
-  /** The damage found at this open, or at the open that began the current repair. */
+  /**
+   * The damage that was found while opening the device, either now or when the current repair
+   * began.
+   */
   readonly damage: string | null;
 }
 
 /**
- * Reads and verifies head, log and state. Damaged data that the other managers can restore is
- * dropped and marked (repair.ts). Rejects with a StorageError, and then changes nothing.
+ * Reads and verifies the head, the log and the state. If the other managers can restore damaged
+ * data, that data is dropped and a repair mark is set (repair.ts). If the device cannot be opened,
+ * this rejects with a StorageError and changes nothing.
  */
 export async function openDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
   const opened = await openOrRepair(device, options);
@@ -98,7 +109,8 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
     return firstBoot(device, options);
   }
   const identityBytes = decodeRecord(IDENTITY_KEY, encodedIdentity);
-  // First boot was interrupted. Nothing was acknowledged yet, so it starts again.
+  // The first boot was interrupted. Nothing was acknowledged yet, so the first boot can start
+  // again.
   if (device.identityBytes === null) return firstBoot(device, options);
   const identity = checkIdentity(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
@@ -175,7 +187,7 @@ const encodeIdentity = (identity: StorageIdentity): Buffer =>
     JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies StoredIdentity),
   );
 
-/** Throws formatVersion or storageDamaged. */
+/** Decodes a stored identity. Throws `formatVersion` or `storageDamaged`. */
 export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
   let identityBytes: StoredIdentity;
   try {
@@ -194,8 +206,9 @@ export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
 }
 
 /**
- * Throws as decodeIdentity does, and `identityMismatch`. Called before LevelDB is opened, and again
- * with the identity in LevelDB.
+ * Checks that a stored identity belongs to this server. Throws the same errors as decodeIdentity,
+ * and also `identityMismatch`. This is called before LevelDB is opened, and again with the identity
+ * that is stored in LevelDB.
  */
 export function verifyIdentity(
   bytes: Uint8Array,
@@ -263,10 +276,16 @@ function checkHead(device: Device): {
   return { head, hash, slotSequence: newest.slotSequence };
 }
 
-/** The size is sampled whenever it has grown by this factor, so any log has few samples. */
+/**
+ * The size of the log is sampled whenever it has grown by this factor, so even a long log has few
+ * samples.
+ */
 const SAMPLE_GROWTH = 1.01;
 
-/** Verifies the hash chain. PERF: decodes only the tail, as a log can have hundreds of MB. */
+/**
+ * Verifies the hash chain of the log. PERF: only the tail is decoded, because a log can have
+ * hundreds of MB.
+ */
 async function checkLog(
   device: Device,
   head: Head,

@@ -1,19 +1,23 @@
 /*
  * The repair of a damaged directory. Suppose that a bit has flipped in entry 90 of a log that ends
- * at 100. The peers can send those entries again, but until then this server must not vote. So the
- * damaged data is dropped, and the head gets a *mark* with the old end of the log (raft/repair.ts).
+ * at entry 100. The peers can send those entries again, but until they have, this server must not
+ * vote. So the damaged data is dropped, and the head gets a *mark* that holds the old end of the
+ * log (raft/repair.ts).
  *
- *   what is damaged                           what stays                         mark
- *   a log record up to the applied index      the state, and the log after it    no
- *   a later log record                        the state, and the log before it   yes
- *   nothing, but the database is an old copy  all of it                          yes
- *   a state record, the head or the identity  only term and vote                 yes
+ *   what is damaged                           what is kept                          mark
+ *   a log record up to the applied index      the state, and the log after it       no
+ *   a later log record                        the state, and the log before it      yes
+ *   nothing, but the database is an old copy  the whole database                    yes
+ *   a state record, the head or the identity  only the term and the vote            yes
  *
- * - The newest term and vote, and the end of the log, must be known. They come from the head if it
- *   is intact and matches the position file (position.ts), else from that file, if both its slots
- *   are readable. Otherwise the manager does not start.
- * - The only voter does not start if it would need a mark, because nobody can restore its data.
- * - The repair is one synced batch. Until it is durable, the evidence of the damage stays on disk.
+ * - A repair must know the newest term and vote, and the end of the log. They are taken from the
+ *   head if the head is intact and matches the position file (position.ts). Otherwise they are
+ *   taken from the position file, provided that both of its slots are readable. If neither is
+ *   possible, the manager does not start.
+ * - A manager that is the only voter does not start if it would need a mark, because nobody could
+ *   restore its data.
+ * - The repair is written as one synced batch. Until that batch is durable, the evidence of the
+ *   damage stays on disk.
  *
  * Source and proof: docs/decisions/disks.md#disk-damage.
  */
@@ -73,7 +77,7 @@ export async function repairDevice(
   const damage = device.damage ?? describeDamage(cause);
   const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
   const isConsistent = found !== null && isHeadConsistent(found.head, found.hash, newest, device);
-  // The head is newer than the slots allow, or differs from the head that they record.
+  // The head is newer than the slots allow, or differs from the head that the slots record.
   if (found !== null && !isConsistent && found.head.sequence >= newest.acknowledged.sequence)
     throw unrepairable(cause, TWO_HISTORIES);
   if (!isConsistent) {
@@ -89,7 +93,7 @@ export async function repairDevice(
     : newest.next;
   const kept =
     old !== null && (await isStateIntact(device, old)) ? await findIntactLog(device, old) : null;
-  // With an intact head and the end of the log, no acknowledged entry is missing.
+  // If the head and the end of the log are both intact, no acknowledged entry is missing.
   const isComplete =
     isConsistent &&
     kept !== null &&
@@ -132,7 +136,7 @@ export async function repairDevice(
     slotToOverwrite(device),
     encodePosition(settledPosition(head, headHash(encoded), slotSequence, device.boot)),
   );
-  // Otherwise `recordDroppedTail` follows.
+  // If a tail was dropped, the repair is not finished yet, because `recordDroppedTail` follows.
   if (device.droppedTail == null) await device.repaired();
 }
 
@@ -146,8 +150,9 @@ interface OpenHead {
 }
 
 /**
- * Writes a head in place of a dropped batch. It has the term and vote of that batch, and a repair
- * mark if entries in it may have been acknowledged (docs/decisions/disks.md#torn-writes).
+ * Writes a head in place of a batch that was dropped. The new head has the term and vote of that
+ * batch. It also has a repair mark if entries in the batch may have been acknowledged
+ * (docs/decisions/disks.md#torn-writes).
  */
 export async function recordDroppedTail(
   device: Device,
@@ -159,7 +164,8 @@ export async function recordDroppedTail(
   const newest = newestPosition(device) as Position;
   const { hardState: given, lost } = repairBoundsFromPosition(newest, device);
   const { voters, outgoing } = (opened.configurations.at(-1) ?? old.base).configuration;
-  // One or two voters elect nobody without this one, and each of them has every committed entry.
+  // A cluster with one or two voters cannot elect a leader without this server, and each of its
+  // voters has every committed entry.
   const isInEveryQuorum = outgoing === null && voters.length <= 2 && voters.includes(serverId);
   const needsProof = isInDoubt && !isInEveryQuorum;
   const problem = needsProof ? validateSlots(device) : null;
@@ -185,8 +191,9 @@ export async function recordDroppedTail(
   };
   const encoded = encodeHead(head);
   const hash = headHash(encoded);
-  // The slot comes first, because the old one may name another head with this sequence. With a
-  // mark it names another end of the log, so that an open after a crash here sets the mark too.
+  // The slot is written first, because the old slot may name another head with this sequence
+  // number. If there is a mark, the new slot names a different end of the log, so that the next
+  // open will also set the mark if the process crashes here.
   await device.writeSlot(
     nextSlot,
     encodePosition({
@@ -208,7 +215,10 @@ export async function recordDroppedTail(
   };
 }
 
-/** Why the database cannot be rebuilt from the slots, or null. Called before it is moved. */
+/**
+ * Returns the reason why the database cannot be rebuilt from the slots, or null if it can. Called
+ * before the database is moved away.
+ */
 export function checkCanRebuild(
   device: Pick<Slots, 'slots' | 'note'>,
   cause: StorageError,
@@ -219,7 +229,10 @@ export function checkCanRebuild(
   return problem === null ? null : unrepairable(cause, problem);
 }
 
-/** Why the newest term and vote are unknown, or null. A corrupt slot may hold a newer vote. */
+/**
+ * Returns the reason why the newest term and vote are unknown, or null if they are known. A corrupt
+ * slot may hold a newer vote than the readable slot does.
+ */
 function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
   const unread = slots.filter(
     (slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null,
@@ -287,9 +300,9 @@ interface Link {
 }
 
 /**
- * Finds the part of the log that can stay. It must have no gap after the applied index; the state
- * covers all entries before. Two parts may be intact: the one that is chained to the base, and the
- * one that is chained to the head.
+ * Finds the part of the log that can be kept. That part must have no gap after the applied index.
+ * Earlier entries are not needed, because the state covers them. Two parts of the log may be
+ * intact: the records that are chained to the base, and the records that are chained to the head.
  */
 async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
   const { base, baseHash, applied } = head;
@@ -353,7 +366,10 @@ function readRecord(
   }
 }
 
-/** Log records after the end of the new head, which new entries would collide with. */
+/**
+ * Finds the log records that lie after the end of the new head's log. New entries would collide
+ * with those records.
+ */
 async function findStrayRecords(device: Device, head: Head): Promise<number[]> {
   const stray: number[] = [];
   const range = { ...toRange(logKey(head.lastIndex + 1), LOG_END), keysOnly: true };

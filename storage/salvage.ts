@@ -28,18 +28,26 @@ import type { StateChange, StorageIdentity } from './storage.js';
 /** The readable parts of a damaged data directory. Values in tables stay on disk until they are read. */
 export interface Remains {
   readonly identity: StorageIdentity | null;
-  /** The state in the tables, and the newest head there. */
+  /** The state records in LevelDB's tables, and the newest head in those tables. */
   readonly records: Map<string, () => Uint8Array>;
   readonly head: Head | null;
-  /** The later batches. Their sequences have gaps where batches are lost. */
+  /**
+   * The batches that were written after the tables. Where batches are lost, their sequence numbers
+   * have gaps.
+   */
   readonly batches: readonly { readonly head: Head; readonly changes: readonly StateChange[] }[];
-  /** By index. Includes compacted entries that are still on disk. */
+  /** The log entries, by index. This includes compacted entries that are still on disk. */
   readonly entries: ReadonlyMap<number, () => Entry>;
-  /** The end of the log before the damage. With `hasUnknownEnd` it may have been later. */
+  /**
+   * The end of the log before the damage. If `hasUnknownEnd` is true, the log may have been longer.
+   */
   readonly lastIndex: number;
   readonly hasUnknownEnd: boolean;
   readonly term: number;
-  /** Whether tables have lost records with gte <= key < lt. Older values may show in their place. */
+  /**
+   * Returns whether the tables have lost records with gte <= key < lt. Older values may appear in
+   * place of the lost records.
+   */
   hasLostRecords(range?: { readonly gte: string; readonly lt: string }): boolean;
   /** A sentence for each damaged part. */
   readonly findings: readonly string[];
@@ -47,11 +55,14 @@ export interface Remains {
 
 interface TableRecord {
   readonly sequence: number;
-  /** Null for a deletion. */
+  /** Reads the record's value. This is null if the record is a deletion. */
   readonly read: (() => Buffer) | null;
 }
 
-/** Changes nothing. Throws `formatVersion`, or the error of the file system. */
+/**
+ * Reads what is left of a data directory, without changing it. Throws `formatVersion`, or the error
+ * of the file system.
+ */
 export function readRemains(directory: string): Remains {
   const database = new DamagedDatabase(join(directory, DATABASE));
   const { findings, lostRanges } = database;
@@ -147,7 +158,7 @@ function findGeneration(tables: ReadonlyMap<string, TableRecord>): number {
   return generation;
 }
 
-/** The ranges of adjacent blocks begin at the same key. */
+/** Merges the lost ranges of adjacent blocks. Such ranges begin at the same key. */
 const mergeRanges = (ranges: readonly LostRange[]): LostRange[] =>
   ranges.filter(({ from }, index) => ranges[index + 1]?.from !== from);
 

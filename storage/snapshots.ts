@@ -7,16 +7,16 @@ import { decodeRecord, getUint53, writeUint53 } from './record.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 
 /**
- * A snapshot is sent in numbered chunks:
+ * A snapshot is sent in numbered chunks. The body of a chunk is `first`, `records` or `last`:
  *
  *   chunk   = magic(4) stream(4) number(4) kind(1) bodyLength(4) body checksum(4)
  *   first   = JSON {format, clusterId, meta, id}
  *   records = (keyLength(4) valueLength(4) key value)*
  *   last    = recordCount(8) total(4)
  *
- * checksum is CRC-32 over all bytes before it. stream is the CRC-32 of the first chunk's body and
- * identifies the snapshot. total is the CRC-32 of all bodies with records. A receiver that got all
- * chunks without a gap has exactly what was sent.
+ * `checksum` is the CRC-32 of all bytes before it in the chunk. `stream` is the CRC-32 of the first
+ * chunk's body, and identifies the snapshot. `total` is the CRC-32 of all bodies that hold records.
+ * If a receiver has got all chunks without a gap, it has exactly what was sent.
  */
 export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;
@@ -29,7 +29,10 @@ export interface SnapshotHeader {
   readonly format: number;
   readonly clusterId: string;
   readonly meta: SnapshotMeta;
-  /** Identifies state and disk. A stream can resume another one with the same first chunk. */
+  /**
+   * Identifies the state and the disk that it came from. A stream can resume an earlier stream if
+   * both have the same first chunk.
+   */
   readonly id: string;
 }
 
@@ -39,7 +42,10 @@ const invalidSnapshot = (description: string): StorageError =>
     `${description}. It was not used: request the snapshot again.`,
   );
 
-/** Where a chunk begins: its first key, and the totals before it. About 100 bytes each. */
+/**
+ * Records where a chunk begins: the chunk's first key, and the totals of the chunks before it. Each
+ * checkpoint takes about 100 bytes.
+ */
 interface Checkpoint {
   readonly key: Uint8Array;
   readonly recordCount: number;
@@ -47,8 +53,8 @@ interface Checkpoint {
 }
 
 /**
- * Makes the chunks of a state, starting at any number. `pages` reads checksummed state records from
- * a key on, always from the same view.
+ * Produces the chunks of a state, starting at any chunk number. `pages` reads the checksummed state
+ * records from a given key on, and must always read from the same view.
  */
 export class ChunkSource {
   readonly #first: Uint8Array;
@@ -136,7 +142,8 @@ function chunk(
   parts: readonly Uint8Array[],
   bodyBytes: number,
 ): Uint8Array {
-  // Not from Buffer's pool, because the receiver may keep the chunk for long.
+  // This buffer does not come from Buffer's pool, because the receiver may keep the chunk for a
+  // long time.
   const bytes = Buffer.alloc(HEADER_BYTES + bodyBytes + CHECKSUM_BYTES);
   bytes.writeUInt32BE(MAGIC, 0);
   bytes.writeUInt32BE(stream, 4);
@@ -174,7 +181,10 @@ export class ChunkReader {
     return this.#number;
   }
 
-  /** Returns views of the next chunk's records. Throws `snapshotDamaged` without advancing. */
+  /**
+   * Verifies the next chunk and returns views of its records. If the chunk is damaged, this throws
+   * `snapshotDamaged`, and the reader stays at the same chunk number.
+   */
   read(bytes: Uint8Array): (readonly [key: string, value: Uint8Array])[] {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const label = `Snapshot chunk ${this.#number}`;

@@ -4,16 +4,19 @@ import { type SnapshotStage, StorageError } from './storage.js';
 
 export type StageState = 'open' | 'finished' | 'dropped' | 'live';
 
-/** The storage, as a stage uses it. */
+/** The operations that a stage needs from the storage. */
 export interface StageWork {
   write(records: readonly (readonly [string, Uint8Array])[]): Promise<void>;
   /** Throws if the storage is closed or has failed. */
   assertUsable(): void;
-  /** Deletes the generation. */
+  /** Deletes the generation that the stage has written. */
   drop(): void;
 }
 
-/** Writes an incoming snapshot to a new generation, which is live once the head names it. */
+/**
+ * Writes an incoming snapshot to a new generation of state records. The generation becomes live
+ * once the head names it.
+ */
 export class Stage implements SnapshotStage {
   readonly meta: SnapshotMeta;
   readonly generation: number;

@@ -3,9 +3,9 @@ import type { WriteRequest } from '../raft/effects.js';
 import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /**
- * The storage port: one manager's log, vote and cluster state. It is implemented on LevelDB
- * (level-storage.ts) and on the simulator's disk; the contract suite in test/unit/storage/ runs on
- * both. Only one `write` may be pending at a time.
+ * The storage port, which holds one manager's log, vote and cluster state. It is implemented on
+ * LevelDB (level-storage.ts) and on the simulator's disk, and the contract suite in
+ * test/unit/storage/ runs against both. Only one `write` may be pending at a time.
  */
 
 /** Sets a state record, or deletes it if the value is null (src/cluster/codec/records.ts). */
@@ -14,24 +14,32 @@ export interface StateChange {
   readonly value: Uint8Array | null;
 }
 
-/** Written to disk atomically: after a crash either all of it is there or nothing. */
+/**
+ * A batch is written to disk atomically: after a crash, either all of it is there or none of it.
+ */
 export interface StorageBatch {
-  /** Sorted by seq. One with a `snapshot` makes the matching staged snapshot live. */
+  /**
+   * Raft's write requests, sorted by seq. A request that has a `snapshot` makes the matching staged
+   * snapshot live.
+   */
   readonly writes: readonly WriteRequest[];
   /** Changes of the state machine. Empty if `applied` is null. */
   readonly state: readonly StateChange[];
   /** The last applied entry once `state` is written, or null if the batch has no state. */
   readonly applied: SnapshotMeta | null;
-  /** Deletes log entries up to and including this one, which must be applied durably. */
+  /**
+   * Deletes the log entries up to and including this entry. The entry must already be part of the
+   * durable state.
+   */
   readonly compact: SnapshotMeta | null;
-  /** Writes and syncs even if nothing changes, to test the disk. */
+  /** Forces a write and a sync even if nothing changes, in order to test the disk. */
   readonly force?: boolean;
 }
 
 export interface StorageIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
-  /** Random, chosen at first boot. A wiped directory gets a new one (trap A7). */
+  /** A random value that is chosen at first boot. A wiped directory gets a new value (trap A7). */
   readonly incarnation: string;
 }
 
@@ -55,7 +63,10 @@ export interface RecoveredState {
   readonly tail: readonly Entry[];
   /** All configuration entries after the base, in order of index, also those before the tail. */
   readonly configurations: readonly IndexedConfiguration[];
-  /** Samples of the applied part of the log, in order of index. The last one is at `applied`. */
+  /**
+   * Samples of the size of the applied part of the log, in order of index. The last sample is at
+   * `applied`.
+   */
   readonly logSizes: readonly LogSize[];
   /** The last entry that the stored state includes: base.index <= applied.index <= lastIndex. */
   readonly applied: SnapshotMeta;
@@ -67,7 +78,10 @@ export interface RecoveredState {
   readonly damage: string | null;
 }
 
-/** The state at `meta` in checksummed chunks of about 256 KiB. Close it to release old files. */
+/**
+ * Reads the state at `meta` in checksummed chunks of about 256 KiB. Close the reader afterwards, so
+ * that old files can be released.
+ */
 export interface SnapshotReader {
   readonly meta: SnapshotMeta;
   /** The chunks from number `from` (default 0) on. Repeated calls yield the same chunks. */
@@ -91,19 +105,33 @@ export interface StateRange {
 
 /** A snapshot of this manager's own state. */
 export interface LocalSnapshot extends SnapshotReader {
-  /** One record, not passed through `mapValue`; undefined if there is none. */
+  /**
+   * Returns one record, or undefined if it does not exist. The value does not go through
+   * `mapValue`.
+   */
   get(key: string): Uint8Array | undefined;
-  /** The records with gte <= key < lt in order of key, not passed through `mapValue`. */
+  /**
+   * Yields the records with gte <= key < lt in key order. The values do not go through `mapValue`.
+   */
   scan(range: Pick<StateRange, 'gte' | 'lt'>): AsyncIterable<readonly [string, Uint8Array]>;
 }
 
-/** Receives a snapshot beside the live state. A `write` that names it makes it live. */
+/**
+ * Receives a snapshot and stores it beside the live state. The snapshot becomes live with a `write`
+ * that names it.
+ */
 export interface SnapshotStage {
   /** The number of the chunk that `add` expects next. */
   readonly next: number;
-  /** Resolves when on disk. Rejects with `snapshotDamaged` for a corrupt or foreign chunk. */
+  /**
+   * Adds a chunk, and resolves when the chunk is on disk. Rejects with `snapshotDamaged` if the
+   * chunk is corrupt or does not belong to this snapshot.
+   */
   add(chunk: Uint8Array): Promise<void>;
-  /** Resolves when all is durable. Rejects with `snapshotDamaged` without the last chunk. */
+  /**
+   * Resolves when the whole snapshot is durable. Rejects with `snapshotDamaged` if the last chunk
+   * has not been added.
+   */
   finish(): Promise<void>;
   abort(): Promise<void>;
 }
@@ -116,16 +144,25 @@ export interface Storage {
    */
   write(batch: StorageBatch): Promise<void>;
   /**
-   * Entries from <= index < to, up to maxBytes of data but at least one. Empty if `from` is
-   * compacted or after the end.
+   * Reads the entries with from <= index < to, up to maxBytes of data, but at least one entry. The
+   * result is empty if `from` has been compacted or is after the end of the log.
    */
   readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
-  /** Reads the stored state without pending writes. Synchronous, because apply calls it. */
+  /**
+   * Reads one record of the stored state, ignoring pending writes. This method is synchronous,
+   * because `apply` calls it.
+   */
   getState(key: string): Uint8Array | undefined;
-  /** At most `limit` records with gte <= key < lt, in byte order of UTF-8, as of the call. */
+  /**
+   * Yields at most `limit` records with gte <= key < lt, as they were at the time of the call. The
+   * keys are in the byte order of UTF-8.
+   */
   scanState(range: StateRange): AsyncIterable<readonly [string, Uint8Array]>;
   openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot>;
-  /** `source` is for backups. By default only this cluster's chunks are accepted, unfiltered. */
+  /**
+   * Begins to receive a snapshot. By default only chunks from this cluster are accepted, and all of
+   * their records are kept. Pass `source` to change that when restoring a backup.
+   */
   stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;
   /** Waits for the pending write, then closes. */
   close(): Promise<void>;

@@ -11,9 +11,9 @@ type SweepJob = {
 };
 
 /**
- * Deletes log records before the base, and state generations that are not live. It uses small
- * unsynced batches beside the normal writes. Records that return after a crash are deleted after
- * the next open. Their keys are never used again.
+ * Deletes the log records before the base, and the state generations that are not live. The sweeper
+ * uses small unsynced batches beside the normal writes. If a crash brings deleted records back,
+ * they are deleted again after the next open. Their keys are never reused.
  */
 export class Sweeper {
   readonly #device: Device;
@@ -43,7 +43,7 @@ export class Sweeper {
     this.#wake();
   }
 
-  /** Starts no further batch. */
+  /** Stops the sweeper from starting any further batch. */
   halt(): void {
     this.#halted = true;
   }

@@ -12,16 +12,21 @@ const MAX_KEPT_TAILS = 8;
 
 /** What a start has found in the last write before a crash. */
 export interface LastWrite {
-  /** The last two were dropped, and may have held acknowledged entries. */
+  /** An `incomplete` or `garbled` write was dropped, and may have held acknowledged entries. */
   readonly verdict: 'corrected' | 'incomplete' | 'garbled';
   /** The date of that write, in ISO 8601. */
   readonly writtenAt: string;
-  /** The file that records this, and when it was written, in milliseconds since 1970. */
+  /**
+   * The file that records this finding, and when that file was written, in milliseconds since 1970.
+   */
   readonly path: string;
   readonly foundAt: number;
 }
 
-/** Returns null if there is no such record, or an operator has deleted it. */
+/**
+ * Reads what a start found wrong with the last write. Returns null if there is no such record, or
+ * if an operator has deleted it.
+ */
 export function readLastWrite(directory: string): LastWrite | null {
   const path = join(directory, LAST_WRITE);
   try {
@@ -31,7 +36,10 @@ export function readLastWrite(directory: string): LastWrite | null {
   }
 }
 
-/** Call it before `file` is changed. A milder verdict does not replace a likely loss. */
+/**
+ * Records the verdict on the last write. Call this before `file` is changed. A milder verdict does
+ * not replace an earlier verdict that data was probably lost.
+ */
 async function recordLastWrite(
   { path }: DataDirectory,
   file: string,
@@ -44,7 +52,10 @@ async function recordLastWrite(
   });
 }
 
-/** Corrects flipped bits in place, and returns the other tails. The caller holds the lock. */
+/**
+ * Corrects flipped bits in place, and returns the tails that could not be corrected. The caller
+ * must hold the lock.
+ */
 export async function correctTails(
   directory: DataDirectory,
   tails: readonly TornTail[],
@@ -66,9 +77,9 @@ export async function correctTails(
 }
 
 /**
- * Moves the tails out of LevelDB's files. The caller holds the lock if there are any. Returns what
- * was dropped, now or by an open that was interrupted, or null. `isComplete` returns whether a head
- * certainly has all acknowledged entries.
+ * Moves the tails out of LevelDB's files. If there are any tails, the caller must hold the lock.
+ * Returns what was dropped, either now or by an earlier open that was interrupted, or null if
+ * nothing was dropped. `isComplete` returns whether a head certainly has all acknowledged entries.
  */
 export async function dropTails(
   directory: DataDirectory,
@@ -77,7 +88,8 @@ export async function dropTails(
 ): Promise<DroppedTail | null> {
   const marker = join(directory.path, IN_DOUBT);
   let mayHaveLost = existsSync(marker);
-  // The doubt must outlast its evidence, until the head has the repair mark.
+  // Dropping the tail removes the evidence that acknowledged entries may be lost. So a marker file
+  // keeps that doubt until the head has the repair mark.
   if (tails.some(({ isInDoubt }) => isInDoubt)) await writeFileDurably(marker, '');
   const folder = join(directory.path, TAILS);
   const parts: string[] = [];
@@ -104,7 +116,10 @@ export async function dropTails(
   return { description: `dropped ${dropped}: ${cause}`, isInDoubt };
 }
 
-/** Returns the path of the copy, or null if the disk is full, which must not prevent a start. */
+/**
+ * Saves a copy of a tail, and returns the path of the copy. Returns null if the disk is full,
+ * because a full disk must not prevent a start.
+ */
 async function keepTail(folder: string, name: string, bytes: Buffer): Promise<string | null> {
   const path = join(folder, name);
   const getNumber = (file: string): number => Number(/\d+/.exec(file));

@@ -6,17 +6,20 @@ const MIN_BUFFER_MIB = 6;
 const MAX_BUFFER_MIB = 10;
 const LONE_BUFFER_MIB = 8;
 const LARGE_DISK_BYTES = 40 * 1024 * MIB;
-/** Its multiples modulo 1 are always evenly spread (three-distance theorem, Sós 1958). */
+/**
+ * The multiples of this number, modulo 1, are always evenly spread (three-distance theorem, Sós
+ * 1958).
+ */
 const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
 
 /**
- * The size of LevelDB's write buffer, from 6 to 10 MiB on a disk of 7 GiB or more. A larger one
- * saves compactions, but LevelDB holds two, and the allocator keeps their memory in each thread
- * that wrote.
+ * Returns the size of LevelDB's write buffer, which is between 6 and 10 MiB on a disk of 7 GiB or
+ * more. A larger buffer would save compactions, but LevelDB holds two buffers, and the allocator
+ * keeps their memory in each thread that has written.
  *
- * It differs between managers because all write the same records: with equal
- * buffers all would write and merge tables in the same seconds, and slow down every quorum
- * (docs/decisions/disks.md). A manager that is alone has at most 8 MiB.
+ * Each manager gets a different size, because all managers write the same records. With equal
+ * buffers, they would all write and merge tables in the same seconds, which would slow down every
+ * quorum (docs/decisions/disks.md). A manager that is alone gets at most 8 MiB.
  */
 export function writeBufferBytes(
   server: ServerId,
@@ -34,8 +37,8 @@ export const tableFileBytes = (diskBytes: number): number =>
   Math.max(MIB, Math.round(8 * MIB * scaleFor(diskBytes)));
 
 /**
- * A compaction writes several buffers or tables before it frees any. They are smaller on a small
- * disk, so that it can still compact when nearly full.
+ * A compaction writes several buffers or tables before it frees any space. So buffers and tables
+ * are smaller on a small disk, which lets LevelDB compact even when the disk is nearly full.
  */
 const scaleFor = (diskBytes: number): number =>
   Math.min(1, Math.max(1 / 32, diskBytes / LARGE_DISK_BYTES));

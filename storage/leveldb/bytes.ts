@@ -1,4 +1,4 @@
-/** The numbers and checksums of LevelDB's files. */
+/** Reads the numbers in LevelDB's files, and computes the checksums of those files. */
 
 /** The place of a block in a table, without its trailer. */
 export interface Handle {
@@ -6,14 +6,20 @@ export interface Handle {
   readonly size: number;
 }
 
-/** One version of a key. The highest sequence is the newest, and a null value is a deletion. */
+/**
+ * One version of a key. The version with the highest sequence is the newest. A null value means
+ * that the key was deleted.
+ */
 export interface KeyVersion {
   readonly key: Buffer;
   readonly sequence: number;
   readonly value: Buffer | null;
 }
 
-/** Splits a key of a table or manifest: key, type(1), sequence(7). Throws a RangeError. */
+/**
+ * Splits a key from a table or a manifest into its parts: key, type(1), sequence(7). Throws a
+ * RangeError if the key is malformed.
+ */
 export function parseInternalKey(bytes: Buffer, value: Buffer | null = null): KeyVersion {
   const end = bytes.length - 8;
   return {
@@ -23,7 +29,7 @@ export function parseInternalKey(bytes: Buffer, value: Buffer | null = null): Ke
   };
 }
 
-/** Reads at <= offset < end. Throws a RangeError beyond. */
+/** Reads the bytes with at <= offset < end. Reading beyond that range throws a RangeError. */
 export class Cursor {
   readonly #bytes: Buffer;
   readonly #end: number;
@@ -41,7 +47,7 @@ export class Cursor {
     return this.#offset >= this.#end;
   }
 
-  /** Up to 2^53: file numbers, sizes and sequences stay far below. */
+  /** Reads a varint of up to 2^53. File numbers, sizes and sequences stay far below that limit. */
   varint(): number {
     let value = 0;
     for (let scale = 1; ; scale *= 128) {
@@ -52,7 +58,9 @@ export class Cursor {
     }
   }
 
-  /** Returns a view of the next bytes. By default their length precedes them. */
+  /**
+   * Returns a view of the next bytes. If no length is given, the length is read first, as a varint.
+   */
   take(bytes = this.varint()): Buffer {
     const from = this.#offset;
     this.#offset += bytes;
@@ -72,7 +80,10 @@ export function unmask(masked: number): number {
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
-/** CRC-32C (Castagnoli), which zlib lacks. PERF: eight bytes at a time, about 1 GB/s. */
+/**
+ * The tables for CRC-32C (Castagnoli), which zlib does not offer. PERF: they process eight bytes at
+ * a time, at about 1 GB/s.
+ */
 const TABLES = createTables();
 
 function createTables(): Int32Array {
@@ -89,7 +100,10 @@ function createTables(): Int32Array {
   return tables;
 }
 
-/** `before` is the checksum of the bytes that precede `from`, to continue it. */
+/**
+ * Computes a CRC-32C. To continue a checksum, pass the checksum of the bytes that precede `from` as
+ * `before`.
+ */
 export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0): number {
   const t = TABLES;
   let crc = ~before;
@@ -120,9 +134,12 @@ function shiftBit(crc: number): number {
 }
 
 /**
- * Returns the bytes as they were written if at most one bit of them or of their masked checksum has
- * flipped, else null. A CRC is linear, so the difference of the checksums identifies the bit. Other
- * damage is mistaken for one bit with a chance of bits / 2^32, so verify the records in the result.
+ * Returns the bytes as they were written, provided that at most one bit has flipped in the bytes or
+ * in their masked checksum. Otherwise returns null.
+ *
+ * A CRC is linear, so the difference between the two checksums identifies the flipped bit. Other
+ * damage is mistaken for a single flipped bit with a probability of bits / 2^32, so the caller must
+ * verify the records in the result.
  */
 export function correctBit(bytes: Buffer, masked: number): Buffer | null {
   const actual = crc32c(bytes, 0, bytes.length);

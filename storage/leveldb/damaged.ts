@@ -1,4 +1,7 @@
-/** Reads what is left of a database without LevelDB, which would change its files. */
+/**
+ * Reads what is left of a damaged database. It does not use LevelDB, because LevelDB would change
+ * the files.
+ */
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { isRecordIntact } from '../record.js';
@@ -40,10 +43,16 @@ export class DamagedDatabase {
   hasLostEnd = false;
   readonly #path: string;
   readonly #names: string[];
-  /** Without it all files are read, and sequences show which versions are the newest. */
+  /**
+   * If there is no manifest, all files are read, and the sequence numbers show which versions are
+   * the newest.
+   */
   readonly #manifest: Manifest | null;
   readonly #blocks = new Map<Handle, KeyVersion[]>();
-  /** The intact records of damaged blocks. No checksum vouches for their sequences. */
+  /**
+   * The intact records that were found in damaged blocks. Their sequence numbers may be wrong,
+   * because no checksum confirms them.
+   */
   readonly #rescued: KeyVersion[] = [];
   #sequence = 0;
 
@@ -62,7 +71,10 @@ export class DamagedDatabase {
       );
   }
 
-  /** Visits the versions in tables, in any order. `reread` gets the value from the disk again. */
+  /**
+   * Visits the versions in the tables, in no particular order. The visitor can call `reread` to get
+   * a value from the disk again.
+   */
   readTables(visit: (version: KeyVersion, reread: () => Buffer) => void): void {
     const tables = this.#manifest?.tables;
     const present = this.#names.filter((name) => name.endsWith('.ldb'));
@@ -78,7 +90,10 @@ export class DamagedDatabase {
     for (const version of this.#rescued) visit(version, () => version.value as Buffer);
   }
 
-  /** The whole batches of the write-ahead files, oldest first. Call it after `readTables`. */
+  /**
+   * Yields the complete batches in the write-ahead files, oldest first. Call this after
+   * `readTables`.
+   */
   *readBatches(): Generator<KeyVersion[]> {
     for (const name of selectLogs(this.#names, this.#manifest?.logNumber ?? 0)) {
       const { records, tail, corrections } = readLog(this.#read(name), true);
@@ -92,7 +107,8 @@ export class DamagedDatabase {
       for (const record of [...records, ...(tail?.records ?? [])]) {
         const batch = parseBatch(record);
         const sequence = batch.at(-1)?.sequence ?? 0;
-        // An obsolete file, or what is left of a deleted one, has older batches.
+        // Skip older batches, which come from an obsolete file or from the remains of a deleted
+        // file.
         if (sequence <= this.#sequence) continue;
         this.#sequence = sequence;
         yield batch;
@@ -119,7 +135,8 @@ export class DamagedDatabase {
       if (handle === null || versions === null || last === undefined) {
         this.lostRanges.push({ from, to: index?.[count]?.to ?? info?.largest.key ?? ALL_KEYS.to });
         if (index === null) break;
-        // Small records share a block with the large one after them, which damage is likelier to hit.
+        // Small records share a block with the large record that follows them. Damage is more
+        // likely to hit the large record, so the small records may still be intact.
         for (const { key, sequence, value } of guessVersions(file, handle as Handle))
           if (value !== null && isRecordIntact(key, value))
             this.#rescued.push({ key, sequence, value: Buffer.from(value) });
@@ -127,7 +144,8 @@ export class DamagedDatabase {
       }
       yield [handle, versions];
       if (last.sequence === info?.largest.sequence && last.key.equals(info.largest.key)) break;
-      // Later versions of the last key are older, so their loss costs nothing.
+      // The versions of the last key that come later in the table are older, so losing them does no
+      // harm.
       from = Buffer.concat([last.key, Buffer.of(0)]);
       offset = handle.offset + handle.size + TRAILER_BYTES;
     }
@@ -138,7 +156,7 @@ export class DamagedDatabase {
       );
   }
 
-  /** A method of its own, so that the closure does not keep the table in memory. */
+  /** This is a separate method, so that the returned closure does not keep the table in memory. */
   #createReader(name: string, handle: Handle, index: number): () => Buffer {
     return () => {
       const { offset, size } = handle;
@@ -151,7 +169,10 @@ export class DamagedDatabase {
     };
   }
 
-  /** A missing file is empty, and a page that the disk cannot read consists of zeros. */
+  /**
+   * Reads a file. A missing file is treated as empty, and a page that the disk cannot read is
+   * returned as zeros.
+   */
   #read(name: string, offset = 0, length?: number): Buffer {
     if (!this.#names.includes(name)) return Buffer.of();
     const file = fs.openSync(join(this.#path, name), 'r');
@@ -171,7 +192,10 @@ export class DamagedDatabase {
   }
 }
 
-/** Corrects one flipped bit. Throws a RangeError after any other damage, and for an empty block. */
+/**
+ * Decodes a block, correcting a single flipped bit if necessary. Throws a RangeError for any other
+ * damage, and for an empty block.
+ */
 function decodeBlock(file: Buffer, { offset, size }: Handle): [Buffer, Buffer][] {
   const end = offset + size + 1;
   const block = correctBit(file.subarray(offset, end), file.readUInt32LE(end));

@@ -1,6 +1,7 @@
 /**
- * LevelDB's log format (its doc/log_format.md), which write-ahead files and the manifest use. A
- * record consists of fragments, which do not cross blocks: checksum(4) length(2) type(1) data.
+ * Reads LevelDB's log format (doc/log_format.md in LevelDB), which is used by write-ahead files and
+ * by the manifest. A record consists of fragments, and a fragment never crosses the boundary of a
+ * block. Each fragment is checksum(4) length(2) type(1) data.
  */
 import {
   correctBit,
@@ -20,7 +21,7 @@ const TYPE = { full: 1, first: 2, middle: 3, last: 4 } as const;
 export interface LogFile {
   /** The records before the first fault. */
   readonly records: Buffer[];
-  /** What follows them, or null if the file is intact. */
+  /** The rest of the file from the first fault on, or null if the file is intact. */
   readonly tail: LogTail | null;
   readonly corrections: Correction[];
 }
@@ -76,7 +77,10 @@ export function readLog(file: Buffer, corrects = false): LogFile {
   return { records, tail, corrections };
 }
 
-/** The most data of a fragment at this offset. Negative in the padding at the end of a block. */
+/**
+ * Returns how many bytes of data fit into a fragment at this offset. The result is negative in the
+ * padding at the end of a block.
+ */
 const getSpace = (offset: number): number => BLOCK_BYTES - (offset % BLOCK_BYTES) - HEADER_BYTES;
 
 function isPlausible(file: Buffer, offset: number, length: number): boolean {
@@ -85,7 +89,10 @@ function isPlausible(file: Buffer, offset: number, length: number): boolean {
   return (type === TYPE.full || type === TYPE.last) && length <= getSpace(offset);
 }
 
-/** Type and data of an intact fragment, or null. `lengthMask` flips bits of its length. */
+/**
+ * Returns the type and data of a fragment, or null if the fragment is not intact. The bits in
+ * `lengthMask` are flipped in the fragment's length before it is read.
+ */
 function readFragment(file: Buffer, offset: number, lengthMask = 0): Buffer | null {
   if (offset + HEADER_BYTES > file.length) return null;
   const length = file.readUInt16LE(offset + 4) ^ lengthMask;
@@ -97,7 +104,7 @@ function readFragment(file: Buffer, offset: number, lengthMask = 0): Buffer | nu
 
 function correctFragment(file: Buffer, offset: number): Buffer | null {
   if (offset + HEADER_BYTES > file.length) return null;
-  // The checksum does not cover the length.
+  // The checksum does not cover the length, so try flipping each bit of the length.
   for (let bit = 0; bit < 16; bit++) {
     const fragment = readFragment(file, offset, 1 << bit);
     if (fragment !== null) return fragment;
@@ -127,8 +134,8 @@ function classifyFault(file: Buffer, offset: number): LogTail['fault'] {
 }
 
 /**
- * A record of a write-ahead file: sequence(8) count(4), then type(1) key [value] for each change.
- * Empty if the record is something else.
+ * Parses a record of a write-ahead file: sequence(8) count(4), then type(1) key [value] for each
+ * change. Returns an empty list if the record is something else.
  */
 export function parseBatch(record: Buffer): KeyVersion[] {
   const versions: KeyVersion[] = [];
@@ -148,7 +155,7 @@ export function parseBatch(record: Buffer): KeyVersion[] {
 export interface Manifest {
   /** The live tables, by file name. */
   readonly tables: Map<string, TableInfo>;
-  /** The number of the oldest write-ahead file that is not in a table yet. */
+  /** The number of the oldest write-ahead file whose content is not in a table yet. */
   logNumber: number;
 }
 
@@ -178,7 +185,7 @@ export const selectLogs = (names: readonly string[], from: number): string[] =>
     .filter((name) => /^\d+\.log$/.test(name) && Number.parseInt(name, 10) >= from)
     .sort((a, b) => Number.parseInt(a, 10) - Number.parseInt(b, 10));
 
-/** Applies the edits of a manifest. Returns null if one cannot be read. */
+/** Applies the edits of a manifest. Returns null if any edit cannot be read. */
 export function parseManifest(records: readonly Buffer[]): Manifest | null {
   const manifest: Manifest = { tables: new Map(), logNumber: 0 };
   try {
@@ -186,7 +193,7 @@ export function parseManifest(records: readonly Buffer[]): Manifest | null {
       const cursor = new Cursor(record, 0, record.byteLength);
       while (!cursor.done) {
         const tag = cursor.varint();
-        // A length, a counter or a level.
+        // Depending on the tag, this number is a length, a counter or a level.
         const number = cursor.varint();
         if (tag === TAG.comparator) cursor.take(number);
         else if (tag === TAG.log) manifest.logNumber = number;

@@ -1,4 +1,7 @@
-/** LevelDB's table files (its doc/table_format.md). A checksum covers the compressed block. */
+/**
+ * Reads LevelDB's table files (doc/table_format.md in LevelDB). A block's checksum covers the block
+ * in its compressed form.
+ */
 import { uncompress } from 'snappyjs';
 import { crc32c, Cursor, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
 
@@ -7,8 +10,9 @@ const FOOTER_BYTES = 48;
 const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
 
 /**
- * A table: data blocks, filter block, metaindex block, index block, footer. Each block: content,
- * type(1), masked CRC-32C of both(4).
+ * Describes the first damage in a table, or returns null. A table consists of data blocks, a filter
+ * block, a metaindex block, an index block and a footer. Each block consists of its content,
+ * type(1), and a masked CRC-32C of both(4).
  */
 export function findBlockDamage(file: Buffer): string | null {
   const footer = file.byteLength - FOOTER_BYTES;
@@ -22,7 +26,7 @@ export function findBlockDamage(file: Buffer): string | null {
         return `the block at byte ${block.offset} does not match its checksum`;
       const content = blockContent(file, block);
       if (content === null) return `the block at byte ${block.offset} does not decompress`;
-      // Both blocks consist of handles to other blocks.
+      // The metaindex block and the index block both consist of handles to other blocks.
       forEachEntry(content, (value) => blocks.push(toHandle(value)));
     }
     for (const block of blocks) {
@@ -42,7 +46,7 @@ export function findBlockDamage(file: Buffer): string | null {
   }
 }
 
-/** Throws a RangeError. */
+/** Reads the handles in a table's footer. Throws a RangeError if they cannot be read. */
 export function readFooter(file: Buffer): { readonly metaindex: Handle; readonly index: Handle } {
   const handles = new Cursor(file, file.length - FOOTER_BYTES, file.length - TABLE_MAGIC.length);
   return { metaindex: handles.handle(), index: handles.handle() };
@@ -50,7 +54,10 @@ export function readFooter(file: Buffer): { readonly metaindex: Handle; readonly
 
 export const toHandle = (value: Buffer): Handle => new Cursor(value, 0, value.length).handle();
 
-/** Finds the intact block at `offset` without the index, by the first checksum that fits. */
+/**
+ * Finds the intact block at `offset` without using the index. The block is taken to end at the
+ * first place where a matching checksum follows.
+ */
 export function findBlock(file: Buffer, offset: number): Handle | null {
   for (let end = offset, crc = 0; end + TRAILER_BYTES <= file.length; end++) {
     crc = crc32c(file, end, end + 1, crc);
@@ -67,12 +74,16 @@ function isBlockIntact(file: Buffer, { offset, size }: Handle): boolean {
 
 const UNCOMPRESSED = 0;
 const SNAPPY = 1;
-/** Snappy needs three bytes to repeat 64. A larger length is damaged, and is not allocated. */
+/**
+ * Snappy needs three bytes to repeat 64 bytes, which limits how much it can compress. If a block
+ * claims a larger length, the block is damaged, and no memory is allocated for it.
+ */
 const MAX_COMPRESSION = 22;
 
 /**
- * The content of a block with a valid checksum; null if it is neither uncompressed nor Snappy, so
- * was damaged before LevelDB computed the checksum.
+ * Returns the content of a block that has a valid checksum. Returns null if the content is neither
+ * uncompressed nor valid Snappy, which means that it was damaged before LevelDB computed the
+ * checksum.
  */
 function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
   const block = file.subarray(offset, offset + size);
@@ -118,7 +129,7 @@ export function readBlock(file: Buffer, handle: Handle): [key: Buffer, value: Bu
   return entries;
 }
 
-/** What a damaged block seems to hold. Any of it may be wrong. */
+/** Returns the versions that a damaged block seems to hold. Any of them may be wrong. */
 export function guessVersions(file: Buffer, { offset, size }: Handle): KeyVersion[] {
   const versions: KeyVersion[] = [];
   // The damage may include the type of the block, and the number of its restart points.
@@ -135,7 +146,7 @@ export function guessVersions(file: Buffer, { offset, size }: Handle): KeyVersio
   return versions;
 }
 
-/** The newest version of the lowest key of an intact table. */
+/** Returns the newest version of the lowest key in a table. The table must be intact. */
 export function readFirstVersion(file: Buffer): KeyVersion {
   const readFirst = (handle: Handle) => readBlock(file, handle)[0] as [Buffer, Buffer];
   const [, handle] = readFirst(readFooter(file).index);

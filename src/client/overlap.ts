@@ -1,21 +1,26 @@
 /*
  * Keeps the requests of a wait set moving when a manager behind a load balancer hangs.
  *
- * nginx passes every third request to a manager that has been frozen. If that request is the shared
- * poll, all results are held up, and the client cannot tell: a poll without results is silent too.
- * Shorter polls only shorten the delay. So the client sends a *copy* of a silent request, which the
- * balancer passes to another manager, and leaves the earlier copies open.
+ * Suppose that nginx passes every third request to a manager that has been frozen. If that request
+ * is the poll that all waits share, every result is held up. The client cannot tell that anything
+ * is wrong, because a healthy poll without results is silent too. Shorter polls would only shorten
+ * the delay. So when a request stays silent, the client sends a *copy* of it, which the balancer
+ * passes to another manager. The client leaves the earlier copies open.
  *
- * The leader keeps one poll for each set, and ends the previous poll, without results, as soon as
- * the next one arrives. That empty response is the proof that the newest copy has reached the leader.
+ * The leader keeps one poll for each wait set. As soon as the next poll arrives, the leader ends
+ * the previous poll without results. That empty response proves to the client that its newest copy
+ * has reached the leader. The newest copy is therefore in one of two states:
  *
- *   unconfirmed   no such proof has come yet. The next copy follows after FIRST_COPY_MS
- *   confirmed     the next copy follows after RENEW_MS, because the manager may hang later
+ * - Unconfirmed: No such proof has arrived yet. The client sends the next copy after FIRST_COPY_MS.
+ * - Confirmed: The client sends the next copy after RENEW_MS, because the manager may still hang
+ *   later.
  *
- * Copies are harmless, because the leader returns a result until the client removes its wait.
- * A healthy cluster gets few of them: early copies have a budget, which is refilled slowly, or at
- * once when a copy has overtaken an earlier one. The technique is known as hedged requests (Dean and
- * Barroso, "The Tail at Scale"). python/quorate/client/_overlap.py has the same rules.
+ * Copies are harmless, because the leader keeps returning a result until the client removes the
+ * wait for it. A healthy cluster gets few copies, because early copies are limited by a budget. The
+ * budget is refilled slowly, or immediately when a copy has overtaken an earlier copy.
+ *
+ * The technique is known as hedged requests (Dean and Barroso, "The Tail at Scale").
+ * python/quorate/client/_overlap.py follows the same rules.
  */
 import type { RequestInput } from '../protocol/http.js';
 import type { RequestOptions, RequestResult, UnaryTransport } from '../protocol/transport.js';

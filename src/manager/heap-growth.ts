@@ -1,16 +1,20 @@
 /**
- * Limits how far V8 grows the heap of a manager (docs/decisions/state.md#memory). It starts no
- * collection.
+ * Limits how far V8 grows the heap of a manager (docs/decisions/state.md#memory). This file never
+ * starts a garbage collection itself.
  *
  * Suppose that a manager has 30 MiB of live objects. On a large machine, V8 lets the old generation
- * reach four times that before it collects, and Node.js 24 doubles both semi-spaces of the young
- * generation until each has 64 MiB. The maximum sizes are fixed before our code runs. But V8 reads
- * two flags whenever it grows a generation, so they are chosen again after each collection:
+ * reach four times that size before it collects, and Node.js 24 doubles both semi-spaces of the
+ * young generation until each has 64 MiB. The maximum sizes are fixed before our code runs. But V8
+ * reads two flags whenever it grows a generation, so we choose those flags again after each
+ * collection:
  *
- *   a new process    V8's defaults, because a changed flag invalidates the code cache of Node.js
- *   a small state    the semi-spaces stop at about 8 MiB, and the old generation grows by half
- *   a larger one     the semi-spaces grow with it
- *   a large state    V8's defaults, because the cost of a collection grows with the live objects
+ * - A new process keeps V8's defaults, because changing a flag invalidates the code cache of
+ *   Node.js.
+ * - With a small state, the semi-spaces stop growing at about 8 MiB, and the old generation grows
+ *   by half.
+ * - As the state gets larger, the semi-spaces grow along with it.
+ * - With a large state, V8's defaults apply again, because the cost of a collection grows with
+ *   the number of live objects.
  */
 import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from 'node:perf_hooks';
 import v8 from 'node:v8';

@@ -1,19 +1,22 @@
 /*
- * The arithmetic of limits. Suppose that an API allows ten calls a minute, and a hundred tasks are
- * due. A token bucket with ten tokens would start ten at once, and nine more within that minute. So
- * a limit allows a burst only if it asks for one:
+ * The arithmetic of rate limits. Suppose that an API allows ten calls a minute, and a hundred tasks
+ * are due. A token bucket with ten tokens would start ten tasks at once, and nine more within the
+ * same minute. So a limit allows a burst only if it explicitly asks for a burst. For example:
  *
- *   10 a minute             one start every 6 s
- *   90 a minute, burst 10   ten at once, and then 90 a minute
- *   1,000 a day             a *quota*: no `burst`, and a period above a minute. It is paced as if
- *                           its period were a minute, and a sliding window keeps it within `max`
+ * - A limit of 10 a minute allows one start every 6 s.
+ * - A limit of 90 a minute with a burst of 10 allows ten starts at once, and then 90 a minute.
+ * - A limit of 1,000 a day is a *quota*, which is a limit with no `burst` and a period above a
+ *   minute. A quota is paced as if its period were a minute, and a sliding window keeps it within
+ *   `max`.
  *
- * A bucket stores the tokens that are spent, as its `level`. A start adds `per`, and each
- * millisecond drains `refillOf`, which avoids fractions. A null bucket has its whole burst left.
- * The window is a flat list of pairs: the time of a counter's last start, and its count.
+ * A bucket stores the tokens that have been spent, as its `level`. Each start adds `per` to the
+ * level, and each millisecond drains `refillOf` from it. These units avoid fractions. A bucket that
+ * is null has its whole burst left. The sliding window is a flat list of pairs, with one pair for
+ * each counter: the time of the counter's last start, and its count.
  *
- * - Without `burst`, no period has more than `max` starts. The bucket holds 50 ms of starts, so
- *   that a late leader can catch up, and refills that much more slowly.
+ * - Without `burst`, no period has more than `max` starts. The bucket holds 50 ms worth of starts,
+ *   so that a leader that is late can catch up, and it refills that much more slowly to make up for
+ *   this.
  * - A counter expires one period after its last start, which errs on the safe side.
  *
  * Reasons: docs/decisions/scheduling.md#queues-and-groups.

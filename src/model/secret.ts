@@ -1,15 +1,18 @@
 /*
  * The secrets of applications (docs/decisions/secrets.md).
  *
- * Suppose that the file of `shop` declares DB_PASSWORD. `apply` then stores each use of that name as
- * the id `shop:DB_PASSWORD`, in the option `secrets`, beside the names of workers' files. No request
- * can have a colon there, so no other task can get the value.
+ * Suppose that the file of the application `shop` declares the secret DB_PASSWORD. `apply` then
+ * stores each use of that name as the id `shop:DB_PASSWORD`. The id goes into the option `secrets`,
+ * which also holds the names of secret files on workers. No request may put a name with a colon
+ * into that option, so no other task can get the value.
  *
- *   set      adds a version, and makes it the current one. Nothing restarts
- *   apply    pins the current versions in a new version of the service, and so does a restart
- *   assign   the leader adds the pinned values to the assignment; for a job, the current ones
+ * - `set` adds a version of the secret, and makes it the current version. Nothing restarts.
+ * - `apply` pins the current versions of the secrets in a new version of the service. A restart
+ *   does the same.
+ * - When the leader assigns a task, it adds the pinned values to the assignment. A job gets the
+ *   current values instead.
  *
- * A value is only in its record, in the command that has set it, and in assignments.
+ * The value of a secret appears only in its record, in the command that set it, and in assignments.
  */
 import type { ClusterTime } from './time.js';
 

@@ -1,25 +1,30 @@
 /*
  * A scheduling pass. Suppose that a GPU job is first in line and fits nowhere, and a thousand mails
- * wait behind it. The mails must start, without starving the job, and without a search for each of
- * the other GPU jobs.
+ * are waiting behind it. The mails must start, but they must not starve the GPU job. The pass must
+ * also avoid searching for a node for each of the other GPU jobs.
  *
- * A *class* is the tasks of one queue with the same requirements. The pass takes the next task from
- * order.ts, and looks for a node: its own reserved one, else the best unreserved one, else a
- * reserved one that admits it. A task prefers nodes on which it has not failed.
+ * A *class* consists of the tasks of one queue that have the same requirements. The pass takes the
+ * next task from order.ts, and looks for a node. It tries the node that the task has reserved, then
+ * the best unreserved node, and then a node that is reserved for another task but admits this task.
+ * A task prefers nodes on which it has not failed. The search has four possible results:
  *
- *   a node is found              the task is placed, and its room counts as used from here on
- *   it excludes all that fit     a retried task is parked alone, and its class continues
- *   only a reserved node fits    the next task of the class is tried, if a timeout could admit it
- *   no node fits                 the whole class is parked (class-index.ts)
+ * - A node is found. The task is placed, and its room counts as used for the rest of the pass.
+ * - The task excludes every node on which it fits. If it is a retried task, it is parked alone, and
+ *   the pass continues with the rest of its class.
+ * - Only a reserved node fits. The pass tries the next task of the class, if a timeout could get
+ *   that task admitted to the node.
+ * - No node fits. The whole class is parked (class-index.ts).
  *
- * The first task of a class that finds no node may reserve one (reservations.ts), unless it needs
- * just one slot and no CPU, memory or device. Later tasks of its queue then leave it one start
- * under the queue's limits. Otherwise they would reach the limit, which ends the reservation, and
- * it would starve.
+ * The first task of a class that finds no node may reserve a node (reservations.ts), unless the
+ * task needs just one slot and no CPU, memory or device. Later tasks of the same queue must then
+ * leave one start under the queue's limits for that task. Otherwise they would reach the limit,
+ * which ends the reservation, and the task would starve.
  *
- * - A pass never changes the state. It yields pairs, which `assign` checks again.
- * - It stops early at `maxPairs`, at its budget, or when a reservation ends that earlier tasks may
- *   have waited for. `run` then returns false, and another pass follows.
+ * - A pass never changes the state. It yields pairs of a task and a node, which `assign` checks
+ *   again.
+ * - A pass stops early when it reaches `maxPairs`, when it has used up its budget, or when a
+ *   reservation ends that earlier tasks may have been waiting for. `run` then returns false, and
+ *   another pass follows.
  *
  * Rules: docs/reference/placement-rules.md.
  */

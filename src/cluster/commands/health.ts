@@ -1,29 +1,34 @@
 /*
- * The circuit breaker of a node. Suppose that the disk of w3 is full, so that every resize fails
- * there at once. It always has a free slot, and would fail the whole backlog. But bad inputs fail
- * too, and must not close a healthy node. So a node is judged only by comparison with its peers.
+ * The circuit breaker of a node. Suppose that the disk of node w3 is full, so that every resize job
+ * fails there immediately. The node then always has a free slot, and would fail the whole backlog.
+ * But jobs with bad inputs fail too, and they must not close a healthy node. So a node is judged
+ * only by comparing it with its peers.
  *
- * A node has a decaying failure rate for each kind of work that has lately failed there, and a
- * *mixed* one that pools the kinds with few failures. A rate can reach three verdicts, in order:
+ * A node has a decaying failure rate for each kind of work that has recently failed there. It also
+ * has a *mixed* rate, which pools the kinds that have only a few failures. Each rate can reach
+ * three verdicts, in this order:
  *
- *   outlier    It fails clearly more often than its peers. It is the last choice for that work.
- *   slowed     An outlier fails while a better node exists, and peers have lately started or
- *              completed that work. It pauses between starts.
- *   degraded   It still fails after peers have completed newer tasks, and at least eight in all,
- *              which rules out an outage. A failure of a paced start then costs no attempt.
+ * 1. Outlier: The node fails clearly more often than its peers. It becomes the last choice for that
+ *    work.
+ * 2. Slowed: An outlier fails while a better node exists, and its peers have recently started or
+ *    completed that work. The node now pauses between starts.
+ * 3. Degraded: The node still fails after its peers have completed newer tasks, and at least eight
+ *    tasks in all, which rules out a general outage. If a task that was started between those
+ *    pauses fails, the failure does not cost the task an attempt.
  *
- * A slowing is reviewed every 30 s, and ends unless the peers still get that work done. Successes
- * shorten the pause, then end the verdict, and at last delete the rate.
+ * The verdict `slowed` is reviewed every 30 s, and ends unless the peers are still getting that
+ * work done. Successes on the node first shorten the pause, then end the verdict, and finally
+ * delete the rate.
  *
- * - A node is never closed. A pause is at most 5 s until a peer has succeeded, 45 s until the node
- *   is degraded, and 3 minutes after that (state/health.ts).
- * - Only jobs count, and only failures of those that another node could have run.
- * - Work that has not failed on the node is not slowed. The mixed verdict covers only the kinds
- *   that have failed there, and not succeeded since.
- * - Rates are replicated, so a failover changes no verdict.
+ * - A node is never closed completely. A pause lasts at most 5 s until a peer has succeeded, at
+ *   most 45 s until the node is degraded, and at most 3 minutes after that (state/health.ts).
+ * - Only jobs count, and a failure counts only if another node could have run the job.
+ * - Work that has not failed on the node is not slowed. The verdict of the mixed rate covers only
+ *   the kinds that have failed on the node and have not succeeded there since.
+ * - The rates are replicated, so a failover does not change any verdict.
  *
- * Source: Envoy's outlier detection by success rate. Reasons and measurements:
- * docs/decisions/attempts.md#broken-nodes.
+ * Source: Envoy's outlier detection by success rate.
+ * Reasons and measurements: docs/decisions/attempts.md#broken-nodes.
  */
 
 import { isJob } from '../../model/kind.js';

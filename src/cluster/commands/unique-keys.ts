@@ -1,23 +1,31 @@
 /*
- * What happens when a unique key is taken, at a submit or when a member of a workflow is ready.
- * Suppose that A rebuilds an index, and two changes submit B and C with its key. With `coalesce`, B
- * waits for A, and C replaces B. So one more rebuild follows, with the newest input.
+ * Decides what happens when a task's unique key is already taken, either at a submit or when a
+ * member of a workflow becomes ready. Suppose that task A is rebuilding an index, and two changes
+ * submit tasks B and C with the same key. With `coalesce`, B waits for A, and then C replaces B. So
+ * exactly one more rebuild follows, with the newest input.
  *
- * A key has one *holder* and at most one *waiter*. The newer of them is the new task's *rival*.
+ * A key has one *holder* (A in the example) and at most one *waiter* (B). The newer of the two is
+ * the new task's *rival*. There are four ways to resolve the conflict:
  *
- *   reject     the new task is refused with `uniqueConflict`
- *   ignore     the new task is dropped, and the caller gets the rival
- *   replace    holder and waiter are cancelled. The new task starts when the holder has ended
- *   coalesce   the rival is cancelled, unless it runs or has begun its steps. Then the new task
- *              waits for it
+ * - `reject`: The new task is refused with `uniqueConflict`.
+ * - `ignore`: The new task is dropped, and the caller gets the rival instead.
+ * - `replace`: The holder and the waiter are cancelled. The new task starts when the holder has
+ *   ended.
+ * - `coalesce`: The rival is cancelled, unless it is running or has begun its steps. In those cases
+ *   the new task waits for the rival.
  *
- * - A rival of another kind or handler is always a conflict.
- * - So is replacing one that uses secrets of an application, from outside (`mayReplace`).
- * - No input is overwritten. Every submit has its own id, so a late repeat brings back no old
- *   input.
- * - A successor inherits the backoff, or a stream of submits would flood a failing service.
- * - With `coalesce` it inherits the place in the queue too, or a key that changes faster than the
- *   backlog drains would never run. A workflow does not, nor a task in a group or an ordered queue.
+ * These rules also apply:
+ *
+ * - If the rival is of another kind or has another handler, the result is always a conflict.
+ * - It is also a conflict if a task from outside an application would replace a task that uses the
+ *   application's secrets (`mayReplace`).
+ * - A task's input is never overwritten. Every submit has its own id, so a submit that is repeated
+ *   late cannot bring back an old input.
+ * - A task inherits the backoff of the task that it replaces. Otherwise a stream of submits would
+ *   flood a failing service.
+ * - With `coalesce`, the new task also inherits the old task's place in the queue. Otherwise a key
+ *   that changes faster than the backlog drains would never run. The place is not inherited by a
+ *   workflow, or by a task in a group or an ordered queue.
  *
  * Rules: docs/guides/tasks.md#unique-keys.
  */

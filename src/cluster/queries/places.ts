@@ -1,21 +1,28 @@
 /*
- * The places of replicas. Suppose that a database crashes on a node for which a thousand jobs wait.
- * If its room were free during the second before its restart, jobs would take it for hours.
+ * The places that are kept for the replicas of a service. Suppose that a database crashes on a node
+ * for which a thousand jobs are waiting. If the database's room were free during the second before
+ * its restart, jobs would take that room and could keep it for hours.
  *
- * So a service stores, for each node, how many replicas belong there and the room that they need.
- * `findPlaces` derives that from its instances and its former places, at every change.
+ * To prevent that, a service stores for each node how many replicas belong there, and how much room
+ * they need. At every change, `findPlaces` derives these *places* from the service's instances and
+ * its former places. A place is in one of two states:
  *
- *   occupied   an instance that is not stopping uses the place
- *   vacant     none does. The room is *kept*: `assign` starts no job in it
+ * - Occupied: The place is used by an instance that is not stopping.
+ * - Vacant: No such instance uses the place. Its room is *kept*, which means that `assign` will not
+ *   start a job in it.
  *
- * Room is *owned*, or *awaited* while other tasks have yet to free it. Awaited room keeps new jobs
- * out, but not a replica that returns to room which it owns. Otherwise a waiting service would keep
- * a crashed database down.
+ * The room of a place is either *owned*, or *awaited* while other tasks have yet to free it.
+ * Awaited room keeps new jobs out, but it does not keep out a replica that is returning to room
+ * which that replica owns. Otherwise a service that is waiting for room would keep a crashed
+ * database down.
  *
- * - Kept room changes in the command that ends an instance, so no race or failover lets a job in.
- * - A vacant place stays only while a replica needs it. An update also keeps room for its surge and
- *   its rollback. While any replica keeps failing, the service may have one spare place.
- * - Of too many vacant places, those with the service's data stay first, and then the owned ones.
+ * - Kept room changes in the same command that ends an instance, so no race or failover can let a
+ *   job in.
+ * - A vacant place stays only as long as a replica needs it. An update also keeps room for its
+ *   surge and for its rollback. While any replica keeps failing, the service may have one spare
+ *   place.
+ * - If there are too many vacant places, the places that hold the service's data are the first to
+ *   be kept, followed by the places whose room is owned.
  *
  * Reasons: docs/decisions/services.md#places.
  */

@@ -1,18 +1,22 @@
 /*
- * Which service gets the requests of a route. Suppose that `shop.web` serves shop.example, and
- * somebody applies a copy of its file as `staging`. Traefik would choose between two equal routers
- * anew whenever its configuration changes. So the managers choose, and the older claim wins.
+ * Decides which service gets the requests of a route. Suppose that `shop.web` serves shop.example,
+ * and somebody applies a copy of its file as `staging`. Traefik would then have two equal routers,
+ * and would choose between them again whenever its configuration changes. So the managers make the
+ * choice instead, and the service with the older claim wins.
  *
- * - A service *claims* a match (a host, a path prefix or both) from the moment when it is applied
- *   with that match. The claim lasts while the match is in a version that serves, or to which a
- *   failed rollout may return. So deploys, restarts and scaling to zero do not make a claim younger.
- *   It claims its entry points in the same way. For a match on an entry point, the younger of its
- *   two claims counts.
- * - Of two services with the same match and entry point, only the older claim gets a router.
+ * - A service *claims* a match (a host, a path prefix or both) from the moment when the service is
+ *   applied with that match. The claim lasts as long as the match is in a version that is serving,
+ *   or in a version to which a failed rollout may return. So deploys, restarts and scaling to zero
+ *   do not make a claim younger.
+ * - A service claims its entry points in the same way. For a match on an entry point, the service
+ *   therefore has two claims, and the younger claim is the one that counts.
+ * - If two services have the same match and entry point, only the service with the older claim gets
+ *   a router.
  * - Only the proxy knows its default entry points, and whether it adds TLS to a router. If a
- *   conflict depends on that, both services get a router, and the younger one has a lower priority.
- * - A service that is being removed comes last once it has stopped serving, which hands its route
- *   over.
+ *   conflict depends on those settings, both services get a router, and the router of the younger
+ *   claim has a lower priority.
+ * - A service that is being removed comes last once it has stopped serving. That hands its route
+ *   over to the next service.
  *
  * Reasons: docs/decisions/services.md#routes.
  */

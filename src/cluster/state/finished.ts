@@ -1,20 +1,26 @@
 /*
- * Packs of finished tasks. Suppose that a million results are kept. They do not fit into the heap,
- * but every submit must find out whether its id was used. So they are on disk in finishing order,
- * up to 64 in a *pack*. Memory has a summary of each pack, its *head*, and an index from the hash
- * of an id to its pack, so that a new id rarely needs a read.
+ * Packs of finished tasks. Suppose that the cluster keeps a million results. They do not fit into
+ * the heap, but every submit must still find out whether its id was used before. So finished tasks
+ * are stored on disk in the order in which they finished, with up to 64 tasks in a *pack*. Memory
+ * holds only a summary of each pack, called its *head*, and an index from the hash of an id to the
+ * pack. Thanks to that index, a new id rarely needs a read from disk.
  *
- *   open        new tasks join it, until it is full or the state is written
- *   unflushed   its current content is not yet readable on disk, so it stays in memory
- *   stored      it is read from disk on demand
+ * A pack goes through three states:
  *
- * Each task has a *slot*, numbered by its finishedSeq. Removing a task replaces its slot with a
- * tombstone, and makes the pack unflushed again. A pack with nothing left is deleted.
+ * 1. Open: Newly finished tasks join the pack, until it is full or the state is written.
+ * 2. Unflushed: The pack's current content cannot be read from disk yet, so the pack stays in
+ *    memory.
+ * 3. Stored: The pack is read from disk when it is needed.
  *
- * - Replicas write at different times, so their packs begin at different tasks. Their slots are
- *   equal. Commands must therefore see only slots, and no outcome may depend on a pack's bounds.
- * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, and a `retried`
- *   or `empty` one does not.
+ * Each task has a *slot*, which is numbered by the task's finishedSeq. Removing a task replaces its
+ * slot with a tombstone, and makes the pack unflushed again. A pack with nothing left in it is
+ * deleted.
+ *
+ * - Replicas write their state at different times, so their packs begin at different tasks. Their
+ *   slots, however, are the same. Commands must therefore see only slots, and no outcome may depend
+ *   on where a pack begins or ends.
+ * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, but a `retried`
+ *   or `empty` slot does not.
  *
  * Formats: docs/internals/state.md. Reasons: docs/decisions/state.md#packs.
  */

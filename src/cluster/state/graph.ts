@@ -1,24 +1,31 @@
 /*
- * The dependencies and workflows of unfinished tasks. Suppose that `build` fails, and 20,000 tasks
- * depend on it. Ending them all in one batch would block every manager, but none of them may start
- * meanwhile. So knowing is separate from acting:
+ * The dependencies and workflows of unfinished tasks. Suppose that the task `build` fails, and
+ * 20,000 tasks depend on it. Ending them all in one batch would block every manager, but none of
+ * them may start in the meantime. So finding out what must happen to a task is separate from doing
+ * it:
  *
- * 1. When a task ends or is retried, the counters of its direct dependents change at once. `isHeld`
- *    reads those, so whether a task may start never depends on how far a cascade has come.
- * 2. A task that must act enters `pendingWork`. Each batch does a bounded part of that
- *    (commands/workflows.ts), which ends tasks, and so leads to step 1 again.
+ * 1. When a task ends or is retried, the counters of its direct dependents change immediately.
+ *    `isHeld` reads those counters, so whether a task may start never depends on how far a cascade
+ *    has come.
+ * 2. A task for which something must be done enters `pendingWork`. Each batch does a bounded part
+ *    of that work (commands/workflows.ts). The work ends tasks, which leads to step 1 again.
  *
- * The first row that fits says what its dependencies mean for a pending task:
+ * The first of these cases that applies decides what happens to a pending task:
  *
- *   broken    one has failed or was cancelled, but had to succeed   it ends, even if others run
- *   stale     the same, but before this task was retried            it ends after a grace period,
- *                                                                   unless that one is retried too
- *   open      one is unfinished                                     it waits
- *   skipped   one was skipped, or a needed failure has not come     it is skipped
+ * - Broken: A dependency that had to succeed has failed or was cancelled. The task ends, even if
+ *   its other dependencies are still running.
+ * - Stale: The same has happened, but before this task was retried. The task ends after a grace
+ *   period, unless that dependency is retried too.
+ * - Open: A dependency is unfinished. The task waits.
+ * - Skipped: A dependency was skipped, or the task needed a dependency to fail and it did not. The
+ *   task is skipped.
  *
- * - A task that ends before its own dependencies leaves an *early end*, and counts as open until
- *   they have ended. So a cleanup behind it does not start while earlier tasks still run.
- * - Only WorkflowRecords and EarlyEnds are stored. A restart derives the rest from the tasks.
+ * A task that ends before its own dependencies leaves an *early end*, and counts as open until
+ * those dependencies have ended. This keeps a cleanup task that comes after it from starting while
+ * earlier tasks are still running.
+ *
+ * Only WorkflowRecords and EarlyEnds are stored. After a restart, the rest is derived from the
+ * tasks.
  *
  * Rules: docs/reference/workflow-rules.md. Reasons: docs/decisions/workflows.md.
  */

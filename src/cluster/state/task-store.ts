@@ -1,23 +1,31 @@
 /*
- * Packs of unfinished tasks. Suppose that 10,000 small tasks are submitted in a second. A record
- * for each would cost a key, a checksum and a call of LevelDB, which is more than the task itself.
- * So the tasks of 16 consecutive queuedSeqs share a record, their *pack*. A workflow has its own,
- * as has a task with long arguments or many dependencies.
+ * Packs of unfinished tasks. Suppose that 10,000 small tasks are submitted in a second. A separate
+ * record for each task would cost a key, a checksum and a call to LevelDB, which is more than the
+ * task itself costs. So the tasks of 16 consecutive queuedSeqs share one record, called their
+ * *pack*. A workflow has a pack of its own, and so does a task with long arguments or many
+ * dependencies.
  *
- *   clean     its record is current
- *   dirty     a task in it was added, changed or deleted (`markDirty`)
- *   encoded   `encodeDirty` has its bytes ready. Another change makes it dirty again
+ * A pack is in one of three states:
  *
- * `takeDirty` encodes the rest, and passes all records to the next write of the state.
+ * - Clean: The pack's record is up to date.
+ * - Dirty: A task in the pack was added, changed or deleted (`markDirty`).
+ * - Encoded: `encodeDirty` has prepared the pack's bytes. Another change makes the pack dirty
+ *   again.
  *
- * - A task's pack follows from the task alone (pack-number.ts), so all replicas have the same
- *   packs.
- * - Any change rewrites the whole pack, once for each write. That is cheap, because tasks that were
- *   submitted together usually run together. Scattered changes cost up to 16 times as much.
- * - An empty pack is deleted. One that fills and empties before it is encoded is never written.
- * - A pack above 4 MiB is stored as one record for each task, and joined again when it shrinks.
+ * `takeDirty` encodes the packs that are still dirty, and passes all records to the next write of
+ * the state.
  *
- * Finished tasks have other packs: finished.ts. Formats: docs/internals/state.md.
+ * - The pack of a task is computed from the task alone (pack-number.ts), so all replicas have the
+ *   same packs.
+ * - Any change rewrites the whole pack, once for each write of the state. That is cheap, because
+ *   tasks that were submitted together usually run together. Changes that are scattered over many
+ *   packs cost up to 16 times as much.
+ * - An empty pack is deleted. If a pack fills and empties again before it is encoded, it is never
+ *   written.
+ * - A pack above 4 MiB is stored as one record for each task, and is joined again when it shrinks.
+ *
+ * Finished tasks are kept in a different kind of pack (finished.ts). Formats:
+ * docs/internals/state.md.
  */
 
 import type { TaskId } from '../../model/ids.js';

@@ -1,15 +1,21 @@
 /*
- * Texts on disk. Suppose that 500,000 reminders wait for next week. Most of their memory would be
- * their *texts*: the short input, the labels and the headers. Those are on disk already, and the
- * scheduler reads none of them. So in a large backlog a replica drops them:
+ * Keeps the texts of waiting tasks on disk. Suppose that 500,000 reminders are waiting for next
+ * week. Most of their memory would go to their *texts*: the short input, the labels and the
+ * headers. The texts are on disk already, and the scheduler reads none of them. So when the backlog
+ * is large, a replica drops the texts from memory. A task's texts are in one of three states:
  *
- *   held      in the task, at least until a write of its pack (task-store.ts) is durable
- *   dropped   the task has their sizes in their places
- *   cached    `readTexts` has read the whole pack back. The oldest cached pack is evicted first
+ * - Held: The texts are in the task. They stay there at least until a write of the task's pack
+ *   (task-store.ts) is durable.
+ * - Dropped: In place of the texts, the task has only their sizes.
+ * - Cached: `readTexts` has read the whole pack back from disk. The oldest cached pack is evicted
+ *   first.
  *
- * - A read returns a copy. The task in the state never gets its texts back.
- * - Held and cached texts share one budget. Rewriting a pack reads its texts, but caches nothing.
- * - Replicas drop at different times, so no outcome may depend on which texts are in memory.
+ * These rules always hold:
+ *
+ * - Reading the texts returns a copy. The task in the state never gets its texts back.
+ * - Held texts and cached texts share one memory budget. Rewriting a pack reads its texts, but does
+ *   not cache them.
+ * - Replicas drop texts at different times, so no outcome may depend on which texts are in memory.
  *
  * Reasons and limits: docs/decisions/state.md#texts-on-disk.
  */

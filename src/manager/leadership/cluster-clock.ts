@@ -1,17 +1,21 @@
 /*
- * The cluster's two clocks. Suppose that a leader's wall clock jumps eight days ahead. With one
- * clock, retention would delete every finished task, and time could never be set back.
+ * The cluster's two clocks. Suppose that a leader's wall clock jumps eight days ahead. If the
+ * cluster had only one clock, retention would delete every finished task, and the clock could never
+ * be set back. So the cluster has both a time and a date.
  *
- * The *time* is the `at` of each batch, and measures durations. It follows the leader's monotonic
- * clock, and a new leader continues from the last handoff or the log. The *date* is the time plus a
- * replicated offset. `synchronize` compares it with the date on which a majority of the managers
- * agrees (wall-clocks.ts):
+ * The *time* is the `at` of each batch, and is used to measure durations. It follows the leader's
+ * monotonic clock. A new leader continues the time from the last handoff or from the log.
  *
- *   off by up to 2 s                          the time runs up to 0.1 % faster or slower
- *   behind, after all managers were down      the time jumps ahead by that downtime, once
- *   off by more in any other case             the offset changes, so only the date jumps
+ * The *date* is the time plus a replicated offset. `synchronize` compares this date with the date
+ * on which a majority of the managers agrees (wall-clocks.ts), and corrects it:
  *
- * The time never runs backwards. Without a majority that agrees, the date advances with the time.
+ * - If the date is off by up to 2 s, the time runs up to 0.1 % faster or slower.
+ * - If the date is behind because all managers were down, the time jumps ahead by that downtime,
+ *   once.
+ * - If the date is off by more than 2 s in any other case, the offset changes, so that only the
+ *   date jumps.
+ *
+ * The time never runs backwards. If no majority agrees on a date, the date advances with the time.
  *
  * Reasons: docs/decisions/time.md#two-clocks.
  */

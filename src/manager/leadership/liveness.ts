@@ -1,23 +1,28 @@
 /*
- * Which nodes are lost. Suppose that the leader has had no heartbeat from w1 for a lease of 6 s. If
- * w1 is dead, its tasks must move. But if the leader was stalled or cut off, that repeats work.
+ * Decides which nodes are lost. Suppose that the leader has had no heartbeat from node w1 for a
+ * whole lease of 6 s. If w1 is dead, its tasks must move to other nodes. But if it was the leader
+ * that was stalled or cut off, moving the tasks would repeat work for nothing.
  *
- *   alive      each heartbeat renews its lease
- *   silent     after a third of a lease. The other managers are told, in case one takes over,
- *              unless so many are silent that it looks like an outage (below)
- *   declared   after a whole lease, `due` returns it. A heartbeat now saves it only if the
- *              commit of that declaration fails
+ * A node goes through three states:
+ *
+ * 1. Alive: Each heartbeat renews the node's lease.
+ * 2. Silent: The node has sent nothing for a third of a lease. The leader tells the other managers,
+ *    in case one of them takes over. It does not tell them if so many nodes are silent that it
+ *    looks like an outage (see below).
+ * 3. Declared: The node has sent nothing for a whole lease, and `due` returns it to be declared
+ *    lost. A heartbeat can now save the node only if the commit of that declaration fails.
  *
  * Three rules keep the leader from blaming nodes for its own trouble:
- * - Leases run in *lease time*, which stops while the leader is stalled.
- * - Under a new leader a node has a full lease, because it must find that leader first. One that
- *   was silent under the last leader has half a lease. Either gets a full one again while it waits
- *   for its turn to register (`deferLease`).
- * - If a lease expires while more than half of all nodes, and at least three, have sent nothing for
- *   half a lease, the cause is probably the network. None is declared for up to `outageGraceMs`,
- *   and those that return keep their tasks.
  *
- * Leases are only in the leader's memory. Reasons: docs/decisions/failover.md#leader-handoff.
+ * - Leases run in *lease time*, which stops while the leader is stalled.
+ * - Under a new leader, a node gets a full lease, because the node must first find that leader. A
+ *   node that was already silent under the previous leader gets half a lease. In both cases the
+ *   node gets a full lease again while it is waiting for its turn to register (`deferLease`).
+ * - If a lease expires while more than half of all nodes, and at least three, have sent nothing for
+ *   half a lease, the cause is probably the network. The leader then declares no node lost for up
+ *   to `outageGraceMs`, and the nodes that return keep their tasks.
+ *
+ * Leases exist only in the leader's memory. Reasons: docs/decisions/failover.md#leader-handoff.
  */
 
 import type { NodeId, Session } from '../../model/ids.js';

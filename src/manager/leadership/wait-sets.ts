@@ -1,14 +1,17 @@
 /*
- * A client waits for thousands of tasks through one long poll. Its *wait set* lists them, so that a
- * request names only the changes (docs/decisions/sdk.md#shared-waits).
+ * A client can wait for thousands of tasks through one long poll. The leader keeps a list of those
+ * tasks, the client's *wait set*, so that each request needs to name only the changes to the list
+ * (docs/decisions/sdk.md#shared-waits). A wait in the set changes its state as follows:
  *
- *   added -> due        a poll must look at its task
- *   due -> not due      a poll has found nothing to return
- *   due -> large        it is ready, with large payloads, and lets the waits behind it pass
- *   not due -> due      its task has finished, or has reported progress
+ * - A newly added wait is *due*, which means that a poll must look at its task.
+ * - If a poll finds nothing to return for a wait, the wait is no longer due.
+ * - If a due wait is ready but has large payloads, it becomes *large*, and lets the waits behind it
+ *   pass.
+ * - A wait becomes due again when its task finishes or reports progress.
  *
- * A wait is returned until the client removes it, so a lost response loses nothing.
- * Sets are not replicated: they end with the leadership, and their clients create new ones.
+ * Polls keep returning a wait until the client removes it, so nothing is lost if a response is
+ * lost. Wait sets are not replicated. They end with the leadership, and their clients then create
+ * new sets.
  */
 import type { MonotonicTime } from '../../model/time.js';
 import type { WaitRequest } from '../../protocol/schemas/waits.js';

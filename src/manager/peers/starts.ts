@@ -1,17 +1,19 @@
 /*
- * Detects copies of a disk. Suppose that m2 is restored from a snapshot of its 5th boot, after its
- * peers have seen the 7th. It has forgotten votes and entries, and must not join. A counter is not
- * enough, because the copy overtakes it by restarting.
+ * Detects copies of a disk. Suppose that manager m2 is restored from a snapshot that was taken
+ * during its 5th boot, after its peers have seen its 7th boot. The restored manager has forgotten
+ * votes and entries, and must not join the cluster. Counting boots is not enough to detect this,
+ * because the copy could overtake the count by restarting. So it works like this:
  *
  * 1. Each boot gets a number and a random nonce, which are durable before the manager connects.
- * 2. Its handshake lists the earlier boots, its *history*.
- * 3. A peer admits it only if that contains the last boot that the peer has seen (`BootVerdict`).
- *    The copy is `older` at boot 6, and `copied` from boot 7 on.
- * 4. Peers store the newest history of each manager, and exchange them. If two histories disagree,
- *    both disks are rejected for good.
+ * 2. The manager's handshake lists its earlier boots, which are called its *history*.
+ * 3. A peer admits the manager only if that history contains the last boot that the peer has seen
+ *    (`BootVerdict`). In the example, the verdict on the copy is `older` at boot 6, and `copied`
+ *    from boot 7 on.
+ * 4. The peers store the newest history of each manager, and exchange these histories. If two
+ *    histories of a manager disagree, both disks are rejected permanently.
  *
- * A copy passes if the peer knows no boot that it lacks, as with a snapshot of the latest run:
- * docs/decisions/disks.md#which-rollbacks-nobody-can-detect.
+ * A copy goes undetected if it has every boot that the peer knows of, as with a snapshot that was
+ * taken during the latest run. See docs/decisions/disks.md#which-rollbacks-nobody-can-detect.
  */
 
 import type { ServerId } from '../../../raft/ids.js';

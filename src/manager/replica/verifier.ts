@@ -1,17 +1,24 @@
 /*
- * Verification of the replicas. Suppose that faulty memory changes a task on m3. Its log is sound,
- * so Raft notices nothing, and m3 serves a wrong state.
+ * Verifies that the replicas have the same state. Suppose that faulty memory changes a task on
+ * manager m3. The manager's log is sound, so Raft notices nothing, and m3 serves a wrong state.
  *
- * 1. A `verify` entry in the log names a revision. Each manager writes its state exactly there.
- * 2. It hashes a snapshot of that in the background (digest.ts), while `apply` continues.
- * 3. The managers exchange their digests outside the log, and each compares them:
+ * 1. A `verify` entry in the log names a revision. Each manager writes its state at exactly that
+ *    revision.
+ * 2. Each manager hashes a snapshot of that state in the background (digest.ts), while `apply`
+ *    continues.
+ * 3. The managers exchange their digests outside the log, and each manager compares them.
  *
- *   a majority of the voters has its digest     it is confirmed
- *   a majority of the voters has another        it has *diverged*, and leaves service for good
- *   the digests differ, without a majority      all keep serving, and an alert asks a person
+ * The comparison has three possible results for a manager:
  *
- * Each manager judges only itself, so none has to trust the leader, which can diverge too. A
- * majority needs at least two digests, and those of learners decide nothing. Nothing is repaired.
+ * - If a majority of the voters has the same digest as this manager, its state is confirmed.
+ * - If a majority of the voters agrees on another digest, this manager has *diverged*, and leaves
+ *   service permanently.
+ * - If the digests differ and none has a majority, all managers keep serving, and an alert asks a
+ *   person to look into it.
+ *
+ * Each manager judges only itself, so no manager has to trust the leader, which can diverge too. A
+ * majority needs at least two digests, and the digests of learners decide nothing. The verifier
+ * does not repair anything.
  *
  * Source: CockroachDB's consistency checker. Reasons: docs/decisions/state.md#the-state-digest.
  */

@@ -1,15 +1,19 @@
 /*
- * When is a queue failing? Suppose that 300 webhooks go to ten receivers, one of which is dead. After
- * a few seconds only the 30 deliveries to that receiver are left, and from then on every attempt of
- * the queue fails. So the rate of failed attempts cannot tell this from an outage of all receivers.
- * The difference is in the *news*: successes, and the first failure of each task or step.
+ * Decides whether a queue is failing. Suppose that 300 webhooks go to ten receivers, and one
+ * receiver is dead. After a few seconds only the 30 deliveries to that receiver are left, and from
+ * then on every attempt in the queue fails. So the rate of failed attempts cannot tell this
+ * situation from an outage of all receivers. The difference shows in the *news*, by which we mean
+ * successes, and the first failure of each task or step.
  *
- * A queue is failing while all of this holds (docs/decisions/scheduling.md#failing-queues):
+ * A queue is failing while its failures meet all three of these conditions
+ * (docs/decisions/scheduling.md#failing-queues):
  *
- *   intense   at least 80% of its attempts of the last two minutes have failed. If there was none,
- *             because the backoffs are long, its last attempt has failed and tasks are retrying
- *   broad     most of its latest news were failures, and not just those of one group among several
- *   lasting   at least ten attempts have failed, and the first of them at least 30 s ago
+ * - Intense: At least 80% of the queue's attempts in the last two minutes have failed. If there was
+ *   no attempt in that time because the backoffs are long, it is enough that the last attempt
+ *   failed and tasks are retrying.
+ * - Broad: Most of the latest news were failures, and they did not all come from one group among
+ *   several.
+ * - Lasting: At least ten attempts have failed, and the first of them failed at least 30 s ago.
  */
 import type { TryOutcome } from '../../model/attempts.js';
 import type { ClusterTime } from '../../model/time.js';

@@ -1,22 +1,25 @@
 /*
- * Overload. Suppose that thousands of sockets are readable at once. If the leader served them all
- * first, its heartbeats would be late, and the election would cause yet more load. So that work
- * runs in *slices* of 10 ms, between which the event loop serves Raft. It has three classes:
+ * Protects the leader from overload. Suppose that thousands of sockets become readable at the same
+ * time. If the leader served them all first, its heartbeats would be late, and the resulting
+ * election would cause even more load. So this work runs in *slices* of 10 ms, and the event loop
+ * serves Raft between the slices. There are three classes of work:
  *
- *   worker    reports and registrations   first
- *   request   other calls of the API      next, but with at least a tenth of the time
- *   submit    new tasks                   last, but with at least a thirtieth
+ * - `worker` (reports and registrations) runs first.
+ * - `request` (other calls of the API) runs next, but gets at least a tenth of the time.
+ * - `submit` (new tasks) runs last, but gets at least a thirtieth of the time.
  *
- * A job runs at once if nothing is ahead of it and the slice has time left. Otherwise it waits in
- * the order of its class. A class that has not been empty for 2 s is overloaded, and rejects the
- * jobs that have waited for over 500 ms. The delay tells a burst from overload on a machine of any
- * speed, which a queue's length would not.
+ * A job runs immediately if nothing is ahead of it and the slice has time left. Otherwise the job
+ * waits for its turn within its class. If a class has not been empty for 2 s, it is overloaded, and
+ * rejects the jobs that have waited for more than 500 ms. Measuring the delay tells a burst from an
+ * overload on a machine of any speed, which the length of the queue would not do.
  *
- * - A rejected job has not run, so its caller can repeat it. One without `reject` is never shed.
- * - While the host `holdsSubmits`, submits get only their share, even if nothing else waits.
- * - A running job is never interrupted. Long work must `yield`.
+ * - A rejected job has not run, so its caller can safely repeat it. A job that has no `reject` is
+ *   never rejected.
+ * - While the host's `holdsSubmits` is true, submits get only their minimum share of the time, even
+ *   if nothing else is waiting.
+ * - A running job is never interrupted, so long work must `yield`.
  *
- * Source: CoDel (RFC 8289), for judging a queue by its delay. Its control law is not used.
+ * Source: CoDel (RFC 8289), for judging a queue by its delay. We do not use CoDel's control law.
  * Reasons: docs/decisions/failover.md#overload.
  */
 

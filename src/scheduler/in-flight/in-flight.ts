@@ -1,22 +1,28 @@
 /*
- * Batches in flight. Suppose that a worker with one slot reports a success, and another task waits.
- * If the leader planned only after that report was applied, the slot would idle for two commits. So
- * it foresees what proposed batches will do, and adds the assignment to the report's batch.
+ * Tracks the batches that are proposed but not yet applied. Suppose that a worker with one slot
+ * reports a success, and another task is waiting. If the leader planned only after that report was
+ * applied, the slot would be idle for two commits. So the leader predicts what the proposed batches
+ * will do, and adds the next assignment to the same batch as the report.
  *
  * From `add` until `remove`, a batch has one of three statuses:
  *
- *   known     It has only plain submits, starts and successes of jobs, assignments, ticks and
- *             purges. The room that it frees and the tasks that it adds count at once.
- *   unknown   It has anything else, such as a failure, a cancel, a delayed submit or a contested
- *             unique key, or a timer is due. A success is not plain if it ends a workflow, or
- *             comes from an outlier node. Only `apply` can tell which task is next.
- *   unread    It follows an unknown batch. The first `add` after that one has left reads it.
+ * - Known: The batch has only plain submits, starts and successes of jobs, assignments, ticks and
+ *   purges. The room that it frees and the tasks that it adds count immediately.
+ * - Unknown: The batch has anything else, such as a failure, a cancel, a delayed submit or a
+ *   contested unique key, or a timer is due. A success is not plain if it ends a workflow or comes
+ *   from an outlier node. After such a batch, only `apply` can tell which task is next.
+ * - Unread: The batch follows an unknown batch. It will be read by the first `add` after the
+ *   unknown batch has been removed.
  *
- * - The assignments of every batch count, so no task or room is planned twice.
- * - What an unknown or unread batch frees or adds does not count. That costs a commit, but needs no
- *   second copy of the rules. Planning ahead must never change which task gets a slot.
- * - A wrong guess is safe. `assign` checks each pair again and skips a bad one, whose task keeps
- *   waiting. A worker learns of an assignment only after its commit.
+ * These rules keep the prediction safe:
+ *
+ * - The assignments of every batch count, whatever its status, so no task or room is planned twice.
+ * - The room that an unknown or unread batch frees, and the tasks that it adds, do not count. That
+ *   costs a commit, but saves us from keeping a second copy of the rules. Planning ahead must never
+ *   change which task gets a slot.
+ * - A wrong prediction does no harm. `assign` checks each pair of task and node again and skips a
+ *   bad pair, whose task keeps waiting. A worker learns of an assignment only after the assignment
+ *   is committed.
  *
  * Reasons: docs/decisions/scheduling.md#placing-ahead.
  */

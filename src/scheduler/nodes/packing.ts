@@ -1,15 +1,21 @@
 /*
- * Which node a packed task gets. Suppose that an ordinary job fits best on the only node with an
- * SSD. Plain best fit puts it there, and the next job that needs the SSD waits.
+ * Chooses the node for a task that is placed by packing. Suppose that an ordinary job fits best on
+ * the only node that has an SSD. Plain best fit would put the job there, and the next job that
+ * needs the SSD would have to wait.
  *
- * Among the nodes on which the task fits, the first difference decides:
- * 1. Fewer kinds of devices, so that ordinary work stays off the nodes with GPUs.
- * 2. Nothing is *stranded*: no device, CPU or memory stays free but unusable for lack of the rest.
- * 3. Less *scarcity*: the recent demand for such nodes, divided by their free supply.
- * 4. The fuller node, so that whole nodes stay free.
+ * The nodes on which the task fits are compared by these rules, and the first difference decides:
  *
- * Demand and the usual size of a task are decaying sums over recent tasks. A new leader learns them
- * anew. They only rank nodes, and never keep a task from a node on which it fits.
+ * 1. Prefer the node with fewer kinds of devices, so that ordinary work stays off the nodes with
+ *    GPUs.
+ * 2. Prefer a node on which nothing would be *stranded*. A device, CPU or memory is stranded if it
+ *    stays free but cannot be used, because the node has run out of the other resources.
+ * 3. Prefer the node with less *scarcity*, which is the recent demand for such nodes, divided by
+ *    their free supply.
+ * 4. Prefer the fuller node, so that whole nodes stay free.
+ *
+ * The demand and the usual size of a task are decaying sums over recent tasks, which a new leader
+ * learns from scratch. They are used only to rank nodes, and never keep a task from a node on which
+ * it fits.
  *
  * Rules: docs/reference/placement-rules.md.
  */

@@ -1,20 +1,24 @@
 /*
- * Parking. Suppose that 10,000 differently sized jobs wait in a full cluster, and one task ends.
- * Comparing every job with every node again would make each pass cost the whole backlog.
+ * Parks the tasks that fit nowhere. Suppose that 10,000 jobs of different sizes are waiting in a
+ * full cluster, and one task ends. If the scheduler compared every job with every node again, each
+ * pass would have to go through the whole backlog.
  *
- * NodeIndex.clock rises whenever a node gains capacity. A class of equal tasks that fits nowhere is
- * *parked*: it remembers the clock, and is later compared only with nodes that have gained since.
- * Classes that differ only in CPU and memory share a *bucket*, which is a tree. A subtree is parked
- * as a whole if its smallest request fits nowhere. A bucket is in one of four states:
+ * NodeIndex.clock rises whenever a node gains capacity. When a class of equal tasks fits nowhere,
+ * the class is *parked*: it remembers the clock, and will later be compared only with the nodes
+ * that have gained capacity since then. Classes that differ only in CPU and memory share a
+ * *bucket*, which is a tree. A whole subtree is parked if even its smallest request fits nowhere.
  *
- *   awake       passes read it
- *   asleep      nothing in it fits       until a class changes, or one of its nodes gains room
- *   held        its queue is closed      until the pause or limit ends
- *   unmatched   no node was suitable     until the nodes change (NodeIndex.version)
+ * A bucket is in one of four states:
  *
- * Only awake buckets cost a pass anything. A needless wake-up costs time, but a missed one leaves a
- * task waiting beside a free node. So a bucket's `wakeKeys` must cover every node that it could
- * use.
+ * - Awake: Scheduling passes read the bucket.
+ * - Asleep: Nothing in the bucket fits. It sleeps until a class changes, or until one of the
+ *   bucket's nodes gains room.
+ * - Held: The bucket's queue is closed. It is held until the pause or the limit ends.
+ * - Unmatched: No node was suitable. It stays unmatched until the nodes change (NodeIndex.version).
+ *
+ * Only awake buckets cost a pass anything. Waking a bucket needlessly only costs time, but failing
+ * to wake it leaves a task waiting beside a free node. So a bucket's `wakeKeys` must cover every
+ * node that the bucket could use.
  *
  * Reasons: docs/decisions/scheduling.md#the-incremental-scheduler.
  */

@@ -1,19 +1,24 @@
 /*
- * Preemption. Suppose that an urgent job needs 4 cores, and preemptible jobs of a lower priority
- * fill every node. They take seconds to stop, and the backlog must not take their room meanwhile.
+ * Preemption. Suppose that an urgent job needs 4 cores, and every node is filled with preemptible
+ * jobs of a lower priority. Those jobs take seconds to stop, and the backlog must not take their
+ * room in the meantime.
  *
- * 1. `plan` takes waiting tasks in their ordinary order. If a node has room for one, nothing is
- *    stopped. Otherwise room-search.ts chooses a node and the *victims* on it.
- * 2. The task becomes the *holder* of a firm reservation there, which counts as load of the node. A
- *    `preempt` command asks the victims to stop. If enough tasks are ending anyway, there is none.
- * 3. `placeHolders` starts the task when the room is free, before any ordinary pass.
+ * 1. `plan` goes through the waiting tasks in their ordinary order. If a node has room for a task,
+ *    nothing is stopped. Otherwise room-search.ts chooses a node, and the *victims* to stop on that
+ *    node.
+ * 2. The waiting task becomes the *holder* of a firm reservation on that node, which counts towards
+ *    the node's load. A `preempt` command asks the victims to stop. If enough tasks are ending
+ *    anyway, no such command is needed.
+ * 3. When the room is free, `placeHolders` starts the holder, before any ordinary pass.
  *
- * The reservation also ends if the holder starts elsewhere, ends or is held back, or if the room
- * will not come, as when a victim is stuck. The task may then choose victims a second time, but no
- * third while those of its second choice remain.
+ * The reservation also ends if the holder starts elsewhere, ends or is held back. It ends, too, if
+ * the room is not going to become free, for example because a victim is stuck. The task may then
+ * choose victims a second time, but it may not choose a third time while the victims of its second
+ * choice remain.
  *
- * Only victims store anything: for whom they stop. A new leader rebuilds the reservations from
- * those that have not ended. If all have ended, the task competes for their room by its priority.
+ * The only thing that is stored is, in each victim, the task for which the victim is stopping. A
+ * new leader rebuilds the reservations from the victims that have not ended yet. If all of them
+ * have ended, the waiting task competes for their room by its priority.
  *
  * Reasons: docs/decisions/scheduling.md#preemption.
  */

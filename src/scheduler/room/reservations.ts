@@ -1,24 +1,28 @@
 /*
- * Reservations. Suppose that a job needs 8 cores, and jobs of 1 core keep arriving. Each freed core
- * would go to a small job, and the large one would never start. So it reserves a node, and becomes
- * the *holder*. Its *claim* is what it needs, less what the next ending task is sure to free
- * (claim.ts). Among tasks of one size that is zero, and nothing is reserved.
+ * Reservations. Suppose that a job needs 8 cores, and jobs that need 1 core keep arriving. Each
+ * freed core would go to a small job, and the large job would never start. So the large job
+ * reserves a node, and becomes the *holder* of that reservation. The holder's *claim* is what it
+ * needs, minus what the next task to end is certain to free (claim.ts). If all tasks have the same
+ * size, the claim is zero, and nothing is reserved.
  *
- *   made    on the sampled node that timeouts will free first, else on the one that lacks least
- *   moved   when another node gains room and promises an earlier start
- *   ended   when a task of the holder's class and priority starts, anywhere; when the holder is
- *           cancelled, changed or held by a pause or limit; when its node closes; or when a task
- *           that outranks the holder reserves a node that the holder could use
+ * - A reservation is made on the node, out of a sample of nodes, that timeouts will free first. If
+ *   there is no such node, it is made on the node that lacks the least room.
+ * - A reservation moves when another node gains room and promises an earlier start.
+ * - A reservation ends when a task of the holder's class and priority starts on any node. It also
+ *   ends when the holder is cancelled, changed, or held by a pause or limit; when the reserved node
+ *   closes; or when a task that outranks the holder reserves a node that the holder could use.
  *
- * Another task that fits may still start on the reserved node if:
- * - it outranks the holder, or is a replica whose room is kept there;
- * - it leaves the claim free; or
- * - its timeout and stop timeout end it before those of the running tasks make room for the holder.
- *   This is *backfill*. It trusts only timeouts, so both this task and those must have one.
+ * Another task that fits on the reserved node may still start there in any of these cases:
  *
- * A node has at most one reservation, and a task reserves no node that an earlier waiting task
- * could use. So a pool of equal nodes drains one node at a time. Nothing here is replicated: a new
- * leader chooses again.
+ * - The task outranks the holder, or is a replica whose room is kept on that node.
+ * - The task leaves enough room free for the claim.
+ * - The task's timeout and stop timeout will end it before the timeouts of the running tasks make
+ *   room for the holder. This is called *backfill*. Backfill trusts only timeouts, so both this
+ *   task and the running tasks must have a timeout.
+ *
+ * A node has at most one reservation, and a task does not reserve a node that an earlier waiting
+ * task could use. So a pool of equal nodes is drained one node at a time. Reservations are not
+ * replicated, and a new leader makes its own choices.
  *
  * Source: EASY backfilling (Lifka, 1995).
  * Reasons: docs/decisions/scheduling.md#packing-and-reservations.

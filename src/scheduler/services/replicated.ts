@@ -1,25 +1,36 @@
 /*
- * One step towards the desired replicas of a service. Suppose that three instances of v1 must
- * become v2, with `maxSurge` 1 and `maxUnavailable` 0. The first plan starts one v2. When that is
- * *available* (healthy for `minHealthyTime`), a plan stops one v1. When that has ended, a plan
- * starts the next v2.
+ * Plans one step towards the desired replicas of a service. Suppose that three instances of v1 must
+ * be replaced by v2, with `maxSurge` 1 and `maxUnavailable` 0. The first plan starts one instance
+ * of v2. When that instance is *available* (it has been healthy for `minHealthyTime`), another plan
+ * stops one instance of v1. When the old instance has ended, another plan starts the next instance
+ * of v2.
  *
- * No plan remembers an earlier one. Each takes these steps from the state alone:
- * 1. Give up instances on lost nodes, once others are available in their place.
- * 2. Stop pending instances that should be placed again.
- * 3. Stop the surplus of the desired version, beginning with those that serve least.
- * 4. Stop outdated instances, and those that must leave their node.
- * 5. If the desired version has no room, replace missing instances by the old one, the *fallback*.
- * 6. Start missing instances of the desired version. A failed one first waits for its backoff.
+ * A plan remembers nothing of earlier plans. Each plan looks only at the state, and takes these
+ * steps:
  *
- * - An update keeps `replicas - maxUnavailable` instances serving, but none of an exclusive
- *   service. A drain keeps all of them, unless an instance must stop before its replacement starts.
- * - A healthy outdated instance stops only if its replacement serves, or will have room.
- * - No start exceeds `replicas + maxSurge`. Stopping instances count, but those that must leave
- *   their node do not, unless they stop first.
- * - An exclusive instance never exists beside another, and a single writer returns to its data.
+ * 1. Give up the instances on lost nodes, once other instances are available in their place.
+ * 2. Stop the pending instances that should be placed again.
+ * 3. Stop surplus instances of the desired version, beginning with the instances that serve least.
+ * 4. Stop outdated instances, and instances that must leave their node.
+ * 5. If there is no room for the desired version, replace missing instances with the old version,
+ *    which is called the *fallback*.
+ * 6. Start missing instances of the desired version. After an instance has failed, its replacement
+ *    first waits for the backoff.
  *
- * The two bounds are those of a Deployment in Kubernetes. Rules: docs/reference/service-rules.md.
+ * Every plan obeys these rules:
+ *
+ * - An update keeps `replicas - maxUnavailable` instances serving, except that an update of an
+ *   exclusive service keeps none. A drain keeps all instances serving, unless an instance must stop
+ *   before its replacement starts.
+ * - A healthy outdated instance is stopped only if its replacement is serving, or will have room.
+ * - No start takes the number of instances above `replicas + maxSurge`. Instances that are stopping
+ *   count towards that number. Instances that must leave their node do not count, unless they stop
+ *   before their replacement starts.
+ * - An instance of an exclusive service never exists beside another instance, and a single writer
+ *   returns to the node that has its data.
+ *
+ * `maxSurge` and `maxUnavailable` are the same bounds as in a Kubernetes Deployment.
+ * Rules: docs/reference/service-rules.md.
  */
 
 import { keepsFailing } from '../../cluster/queries/places.js';

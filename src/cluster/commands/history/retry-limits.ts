@@ -1,14 +1,19 @@
 /*
- * Suppose that a queue allows five starts a second, and that the backoffs of forty steps end together
- * while their tasks keep their slots. No assignment paces those tries, so the end of each backoff does:
+ * Applies rate limits to the retries of steps. Suppose that a queue allows five starts a second,
+ * and that the backoffs of forty steps end at the same time while their tasks keep their slots.
+ * Those tasks are already assigned, so there is no assignment at which the limit could pace the
+ * tries. Instead, the limit decides when the wait for each backoff ends:
  *
- *   in backoff -> ended     the limits allow a start, and are charged for it
- *   in backoff -> in line   a hold or rate limit of the queue or group is closed
- *   in line    -> ended     it is the first of its line, and the limits allow a start
- *   either     -> ended     it is due, and its task has left its node: the next assignment is charged
+ * - If a backoff is due and the limits allow a start, the wait ends, and the limits are charged for
+ *   that start.
+ * - If a backoff is due but a hold or a rate limit of the queue or group is closed, the wait joins
+ *   a *line*.
+ * - A wait in a line ends when it is the first in its line and the limits allow a start.
+ * - If the task has left its node, its wait ends as soon as it is due, whether or not it is in a
+ *   line. The task's next assignment is charged instead.
  *
- * Only the first wait of a line has a timer (state/history/histories.ts), so a start costs
- * O(log waits). A batch ends waits before it assigns, so retries go before new tasks.
+ * Only the first wait of each line has a timer (state/history/histories.ts), so a start costs O(log
+ * waits). A batch ends waits before it assigns tasks, so retries go before new tasks.
  */
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
 import { rateOpensAt } from '../../../model/rate.js';

@@ -1,23 +1,29 @@
 /*
  * The groups of a queue. Suppose that one tenant has a million tasks waiting at its concurrency
- * limit, and another submits one. That task must be next, and finding it must not cost a scan.
+ * limit, and another tenant submits a single task. That task must be the next to start, and the
+ * scheduler must find it without scanning the backlog.
  *
- * The tasks of one group in one scheduling class are a *lane*. Each class has a heap of the lanes
- * whose group may start a task. A change only *touches* a group. At the end of the batch,
- * `settleGroup` finds its state:
+ * The tasks of one group in one scheduling class form a *lane*. Each class has a heap of the lanes
+ * whose group may start a task. A change to a group only marks the group as *touched*. At the end
+ * of the batch, `settleGroup` works out which state each touched group is in:
  *
- *   open     its lanes with due tasks are in those heaps. If ordered, only that of its first task
- *   closed   by a halt, a postponement, its order or a limit. Its tasks cost a pass nothing
- *   idle     it has no tasks. It is dropped once its rate bucket and postponement have run out
+ * - Open: The group's lanes that have due tasks are in those heaps. If the group is ordered, only
+ *   the lane of its first task is in a heap.
+ * - Closed: A halt, a postponement, the group's order or a limit keeps its tasks from starting.
+ *   Those tasks cost a scheduling pass nothing.
+ * - Idle: The group has no tasks. It is dropped once its rate bucket and its postponement have run
+ *   out.
  *
- * Among equal priorities, the lowest *turn* is next, and a start sends its group to the end. A
- * group that had nothing due goes first, as in fq_codel (RFC 8290). It gets a turn from four rounds
- * ago: at the very front, a stream of new groups would starve the busy ones.
+ * Among tasks of equal priority, the group with the lowest *turn* is next, and starting a task
+ * sends its group to the end. A group that had nothing due goes first, as in fq_codel (RFC 8290).
+ * Such a group gets a turn from four rounds ago. If it went to the very front, a stream of new
+ * groups would starve the busy groups.
  *
- * - Turns belong to the group, so a tenant gains nothing by varying its requests.
- * - Only the bucket and the postponement are stored. Turns are not, so no outcome of `apply` may
- *   depend on them.
- * - Each group links its unfinished tasks, so that `ordered` can be switched on at any time.
+ * - A turn belongs to the whole group, so a tenant gains nothing by varying its requests.
+ * - Only the rate bucket and the postponement are stored. Turns are not stored, so no outcome of
+ *   `apply` may depend on them.
+ * - Each group keeps its unfinished tasks in a linked list, so that `ordered` can be switched on at
+ *   any time.
  */
 
 import { groupSeqOf, placeOf, type Task } from '../../../model/model.js';

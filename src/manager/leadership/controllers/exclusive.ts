@@ -1,19 +1,22 @@
 /*
- * The leases of exclusive attempts. Suppose that the node of a migration is cut off. The next
- * attempt must wait until the old one is dead, but nobody can ask that node.
+ * The leases of exclusive attempts. Suppose that the node that runs a database migration is cut off
+ * from the cluster. The next attempt must wait until the old attempt is dead, but nobody can ask
+ * that node. So an exclusive attempt has a lease, which goes through three states:
  *
- *   held      The worker renews it by a linearizable read that finds the attempt on its node.
- *             It kills the attempt `leaseDuration` after it *sent* the last successful renewal.
- *   revoked   The cluster has taken the attempt off its node, so renewals fail. The attempt stays
- *             open, and the task keeps its key.
- *   expired   This leader has seen it revoked for `leaseWaitMs`, and proposes `expireLease`.
+ * 1. Held: The worker renews the lease with a linearizable read, which succeeds if it finds the
+ *    attempt on the worker's node. The worker kills the attempt `leaseDuration` after it *sent* the
+ *    last successful renewal.
+ * 2. Revoked: The cluster has taken the attempt off its node, so renewals fail. The attempt stays
+ *    open, and the task keeps its key.
+ * 3. Expired: This leader has seen the lease revoked for `leaseWaitMs`, and proposes `expireLease`.
  *
- * A successful renewal was sent before the revocation was committed, and a leader begins to wait
- * only after that. Each side measures one duration on its own monotonic clock. So every new leader
- * waits the whole time again: the time in the log is from before the commit, and can jump.
+ * This is safe because every successful renewal was sent before the revocation was committed, and a
+ * leader begins to wait only after that commit. The worker and the leader each measure one duration
+ * on their own monotonic clock. Every new leader therefore waits the whole duration again. It
+ * cannot use the time in the log, which is from before the commit and can jump.
  *
- * This assumes that the leader's clock runs at most 10 % faster than the worker's, and that a kill
- * takes at most 2 s. `leaseWaitMs` adds both margins (model/lease.ts).
+ * We assume that the leader's clock runs at most 10 % faster than the worker's clock, and that a
+ * kill takes at most 2 s. `leaseWaitMs` includes both margins (model/lease.ts).
  *
  * Source: Gray and Cheriton, "Leases" (SOSP 1989).
  * Reasons: docs/decisions/attempts.md#exclusive-leases.

@@ -1,14 +1,17 @@
 /**
- * A program may exit with 0 on its stop signal, with half of its work done. If another process of
- * the worker adopts its container in between, it must know of that signal. Labels cannot change, and
- * an engine soon forgets its events, so the sender first puts a mark into the container's name:
+ * Records that a container was sent its stop signal. A program may exit with 0 on that signal, with
+ * only half of its work done. If another process of the worker adopts the container between the
+ * signal and the exit, that process must know about the signal. A container's labels cannot be
+ * changed, and an engine soon forgets its events. So the sender of the signal first puts a mark
+ * into the container's name:
  *
- *   quorate-7.START               nobody has stopped it
- *   quorate-7.interrupted.START   its exit code says nothing
+ *   quorate-7.START               nobody has stopped the container
+ *   quorate-7.interrupted.START   it was signalled, so its exit code says nothing about its work
  *   quorate-7.ignoring.START      it ignores the signal, so its exit counts unless it was killed
  *
- * The reaper does the same (reaper.ts). It and an adopting worker address the container by its old
- * name, so the second of two simultaneous renames fails, and no mark is lost.
+ * The reaper marks containers in the same way (reaper.ts). Both the reaper and an adopting worker
+ * address the container by its old name. So if both rename it at the same time, the second rename
+ * fails, and no mark is lost.
  */
 import { DockerApiError, type DockerClient } from './client.js';
 

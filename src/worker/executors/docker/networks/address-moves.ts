@@ -1,16 +1,21 @@
 /**
- * Which instance of a service has which of its IP addresses.
+ * Decides which instance of a service gets which of the service's IP addresses.
  *
- * Suppose that nginx has looked up two replicas, at A and B. An update stops the one at A, and the
- * other gets A in addition. The replacement starts at C, which nginx does not know. Unless it takes A
- * back, nginx reaches one replica, and none while that is replaced. So, with n instances:
+ * Suppose that nginx has looked up two replicas, at the addresses A and B. An update stops the
+ * replica at A, and the other replica gets A in addition to B. The replacement starts at address C,
+ * which nginx does not know. Unless the replacement takes A back, nginx reaches only one replica,
+ * and reaches none while that replica is being replaced. So a service with n instances follows two
+ * rules:
  *
- * 1. The addresses of an instance that has ended go to the healthy instance that has the fewest.
- * 2. A healthy instance with none of the n oldest addresses takes one from an instance that has
- *    several. It also takes those that arrived with that one, which younger clients may have cached.
+ * 1. When an instance has ended, its addresses go to the healthy instance that has the fewest
+ *    addresses.
+ * 2. If a healthy instance has none of the n oldest addresses, it takes one of them from an
+ *    instance that has several. It also takes the addresses that arrived together with that
+ *    address, because clients that started later may have cached those.
  *
- * Rule 2 breaks open connections. So it waits during a surge, where rule 1 is about to give each new
- * instance the addresses of an old one. An instance never loses the address with which it started.
+ * Rule 2 breaks open connections. So it is not applied during a surge, when rule 1 is about to give
+ * each new instance the addresses of an old instance anyway. An instance never loses the address
+ * with which it started.
  */
 
 export interface AddressHolder {

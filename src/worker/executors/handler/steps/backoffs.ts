@@ -1,14 +1,19 @@
 /*
- * Suppose that a step gets a 503, and its next try is due in a second. A suspension would throw into
- * the handler's `catch`, so the run waits in its slot. The history decides that, and never the load of
- * the worker (docs/decisions/steps.md).
+ * Lets a step wait for its next try. Suppose that a step gets a 503, and its next try is due in a
+ * second. Suspending the task would throw into the handler's `catch`, so the run waits in its slot
+ * instead. Whether a run waits or is suspended depends on the task's history, and never on the load
+ * of the worker (docs/decisions/steps.md).
  *
- *   failed     -> in backoff   its entry has the sum of the step's backoffs
- *   in backoff -> suspended    that sum is over a minute, or managers note that a limit lasts as long
- *   in backoff -> due          managers end the wait, and have charged the rate limits
- *   due        -> running      the worker's own check of those limits passes. The timeout begins anew
+ * - When a try fails, the step enters a backoff. The entry in the history holds the sum of all of
+ *   the step's backoffs.
+ * - The run is suspended if that sum is over a minute, or if the managers note that a limit will
+ *   hold the step for that long.
+ * - Otherwise the step becomes due when the managers end the wait. By then they have charged the
+ *   rate limits for the try.
+ * - A due step runs once the worker's own check of those limits passes. The timeout then starts
+ *   again from the beginning.
  *
- * While the run does nothing but wait like this, its timeout rests.
+ * While the run does nothing but wait in this way, its timeout is paused.
  */
 import { MAX_WAIT_IN_SLOT_MS, MAX_WAIT_MS } from '../../../../model/history.js';
 import type { Call, StepsHost } from './calls.js';

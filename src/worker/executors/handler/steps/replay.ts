@@ -1,27 +1,35 @@
 /*
- * Replay. Suppose that a handler charges a card, sleeps for three days, and ships. A running
- * function cannot be stored, so it runs again from its first line, and must not charge twice.
+ * Replay. Suppose that a handler charges a card, sleeps for three days, and then ships an order. A
+ * running function cannot be stored, so after the sleep the handler runs again from its first line.
+ * It must not charge the card a second time.
  *
- * A task has an append-only *history*, which the log orders. Attempts append the outcomes of steps
- * and the beginnings of waits. Managers append the ends of waits, and a cancel. This file folds
- * those entries into what steps.ts must do with each call of the handler:
+ * Each task has an append-only *history*, whose order is decided by the Raft log. Attempts append
+ * the outcomes of steps and the beginnings of waits. Managers append the ends of waits, and a
+ * cancel. From those entries, this file works out what steps.ts must do with each call that the
+ * handler makes:
  *
- *   no entry                       it is new: a step runs its body, and a wait is appended
- *   `step`, `failure`              it gets the stored value or error, and no body runs
- *   `backoff`                      the step waits, and tries again after the `end` of that wait
- *   `sleep`, `wait`, `children`    it waits, until an `end` refers to that entry
+ * - If the call has no entry, it is new. A step runs its body, and a wait is appended to the
+ *   history.
+ * - If the entry is `step` or `failure`, the call gets the stored value or error, and no body runs.
+ * - If the entry is `backoff`, the step waits, and tries again after the `end` entry of that wait.
+ * - If the entry is `sleep`, `wait` or `children`, the call waits until an `end` entry refers to
+ *   that entry.
  *
- * A retry of the task appends `reopen`, which withdraws an entry. A step whose failure is withdrawn
- * is new again, with all its tries.
+ * Retrying the task appends `reopen`, which withdraws an earlier entry. If a step's failure is
+ * withdrawn, the step is new again and gets all of its tries.
  *
- * - Calls match by name, not by position, so a deploy may move them. A renamed step is a new one.
- *   Two steps with one name fail the task (`duplicateStep`).
- * - The handler gets an answer only when it is stored, in the order of the history (turns.ts). So a
- *   first run and a replay are the same code, and a race has the same winner in both.
- * - A body whose outcome was not stored runs again. A step that runs at most once notes `started`
- *   first, and then fails instead.
+ * - Calls are matched with entries by name and not by position, so a deploy may reorder the calls.
+ *   A renamed step counts as a new step. If two steps have the same name, the task fails
+ *   (`duplicateStep`).
+ * - The handler gets an answer only when the answer is stored, and gets answers in the order of the
+ *   history (turns.ts). So a first run and a replay use the same code, and a race has the same
+ *   winner in both.
+ * - If the outcome of a step's body was not stored, the body runs again. A step that must run at
+ *   most once first records `started`, and will then fail instead of running again.
  *
- * An entry's `seen` is how much of the history the handler had received when it caused that entry.
+ * An entry's `seen` says how much of the history the handler had received when it caused that
+ * entry.
+ *
  * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md#one-history.
  */
 

@@ -1,15 +1,20 @@
 /**
  * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots, and
- * for a single slot. Compared with BullMQ's add to completed, with the same workers and concurrency.
- * Rounds are interleaved and start on an idle machine. Each scenario starts its own servers. `node
- * dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
+ * for a single slot. Compared with BullMQ's add to completed, with the same workers and concurrency,
+ * on one Redis and on a Redis with two replicas. Rounds are interleaved and start on an idle machine.
+ * Each scenario starts its own servers.
+ *
+ *   node dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000] [--base CLONE]
+ *                                [--only PART_OF_A_NAME]... [--no-peers]
  */
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { DEFAULT_LIMITS } from '../src/manager/shared/config.js';
-import { peer } from './support/peers.js';
+import { packageRoot } from '../test/package-root.js';
+import { peer, peersInstalled } from './support/peers.js';
 import { Remote } from './support/processes.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { startRedis } from './support/redis.js';
+import { type Redis, startRedis, startReplicatedRedis } from './support/redis.js';
+import { script } from './support/sides.js';
 import { atRest } from './support/stolen.js';
 import {
   printTable,
@@ -20,14 +25,16 @@ import {
   spread,
   writeResult,
 } from './support/report.js';
-import type { Fleet } from './support/worker-fleet.js';
+import type { Fleet, FleetTiming } from './support/worker-fleet.js';
 
 const { values } = parseArgs({
   options: {
     rounds: { type: 'string', default: '7' },
     warm: { type: 'string', default: '5' },
     tasks: { type: 'string', default: '60000' },
-    only: { type: 'string', default: '' },
+    only: { type: 'string', multiple: true },
+    base: { type: 'string' },
+    'no-peers': { type: 'boolean', default: false },
   },
 });
 const rounds = Number(values.rounds);
@@ -55,94 +62,164 @@ interface Scenario {
   readonly batch: number;
   readonly tasks: number;
   readonly peerTasks: number;
+  /** All tasks are submitted to a paused queue, and the time counts from its resume. */
+  readonly backlog?: true;
+  /** How long each handler waits. */
+  readonly waitMs?: number;
 }
 const MANY = { slots: 10, tasks, peerTasks };
-/** One slot runs a task for each commit, which is far slower on both sides. */
+/** One slot is far slower on both sides. */
 const fewTasks = Math.ceil(tasks / 25);
+const waitingTasks = Math.ceil(tasks / 150);
+const BACKLOG = { workers: 1, slots: 1, batch: 100, backlog: true } as const;
 const SCENARIOS: Record<string, Scenario> = {
   '50 workers, 10 slots, arrays of 100': { ...MANY, workers: 50, batch: 100 },
   '200 workers, 10 slots, arrays of 100': { ...MANY, workers: 200, batch: 100 },
   '50 workers, 10 slots, single adds': { ...MANY, workers: 50, batch: 1 },
   'one slot, single adds': { workers: 1, slots: 1, batch: 1, tasks: fewTasks, peerTasks: fewTasks },
+  'one slot, a backlog of empty handlers': { ...BACKLOG, tasks: fewTasks, peerTasks: fewTasks },
+  'one slot, handlers that wait 5 ms': {
+    ...BACKLOG,
+    waitMs: 5,
+    tasks: waitingTasks,
+    peerTasks: waitingTasks,
+  },
 };
 
-interface Timing {
-  readonly tasks: number;
-  readonly seconds: number;
+/** One of the systems that run a scenario in turn. */
+interface Side {
+  /** Runs one round, and returns its lifecycles per second. */
+  run(tag: string): Promise<number>;
+  stop(): Promise<void>;
 }
-type Row = { quorate: Series; bullmq: Series | null; ratio: Series | null };
+type SideName = 'quorate' | 'base' | 'bullmq' | 'replicated';
+
+/** The rates of each side, and the ratios of this build to the others. null if a side did not run. */
+type Row = { quorate: Series } & Record<
+  'bullmq' | 'ratio' | 'replicated' | 'replicatedRatio' | 'base' | 'baseRatio',
+  Series | null
+>;
+
+/** 64 callers of single adds; 4 of arrays. */
+const toLoad = ({ peerTasks: _, ...scenario }: Scenario) => ({
+  ...scenario,
+  callers: scenario.batch === 1 ? 64 : 4,
+});
+
+/** The managers, client and workers are those of the build in `root`. */
+async function startQuorate(root: string, scenario: Scenario): Promise<Side> {
+  const launcher: typeof import('./support/quorate.js') = await import(script(root, 'quorate.js'));
+  const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
+  const fleet = new Remote<Fleet, FleetTiming>(process.execPath, [
+    script(packageRoot(), 'worker-fleet.js'),
+    root,
+  ]);
+  return {
+    async run(tag) {
+      const took = await fleet.ask({ ...toLoad(scenario), managers: quorate.addresses, tag });
+      return took.tasks / (scenario.backlog ? took.drainSeconds : took.seconds);
+    },
+    async stop() {
+      await fleet.end();
+      await quorate.stop();
+    },
+  };
+}
+
+async function startBullmq(
+  start: () => Promise<Redis | null>,
+  scenario: Scenario,
+): Promise<Side | null> {
+  const redis = peersInstalled() ? await start() : null;
+  const bullmq = redis && peer<object, { tasks: number; seconds: number }>('bullmq.mjs');
+  if (redis === null || bullmq === null) {
+    process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
+    return null;
+  }
+  return {
+    async run(tag) {
+      const target = { queue: tag, port: redis.port };
+      const load = { ...toLoad(scenario), tasks: scenario.peerTasks, tag };
+      const took = await bullmq.ask({ type: 'lifecycle', ...target, ...load });
+      await bullmq.ask({ type: 'obliterate', ...target });
+      return took.tasks / took.seconds;
+    },
+    async stop() {
+      await bullmq.end();
+      await redis.stop();
+    },
+  };
+}
 
 async function compare(name: string, scenario: Scenario): Promise<Row> {
-  const { workers, slots, batch } = scenario;
-  const quorate = await QuorateProcesses.start({ managers: 3 });
-  const redis = await startRedis();
-  const fleet = new Remote<Fleet, Timing>(process.execPath, [
-    `${import.meta.dirname}/support/worker-fleet.js`,
-  ]);
-  const bullmq = redis === null ? null : peer<object, Timing>('bullmq.mjs');
-  if (bullmq === null)
-    process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
-  const ours: number[] = [];
-  const theirs: number[] = [];
-  // 64 callers of single adds; 4 of arrays.
-  const callers = batch === 1 ? 64 : 4;
+  const sides: [SideName, Side][] = [];
+  const add = (sideName: SideName, side: Side | null): unknown =>
+    side && sides.push([sideName, side]);
+  const rates: Record<SideName, number[]> = { quorate: [], base: [], bullmq: [], replicated: [] };
   try {
+    add('quorate', await startQuorate(packageRoot(), scenario));
+    if (values.base !== undefined) add('base', await startQuorate(resolve(values.base), scenario));
+    if (!values['no-peers']) {
+      add('bullmq', await startBullmq(startRedis, scenario));
+      add('replicated', await startBullmq(startReplicatedRedis, scenario));
+    }
     for (let round = 1 - warm; round <= rounds; round += 1) {
       const at = round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`;
-      progress(`lifecycle ${name}, ${at}: quorate`);
-      await atRest();
-      const took = await fleet.ask({
-        managers: quorate.addresses,
-        workers,
-        slots,
-        tasks: scenario.tasks,
-        callers,
-        batch,
-        tag: `l${workers}b${batch}r${round}`,
-      });
-      if (round > 0) ours.push(took.tasks / took.seconds);
-      if (bullmq !== null && redis !== null) {
-        progress(`lifecycle ${name}, ${at}: bullmq`);
-        const queue = `l${workers}b${batch}r${round}`;
+      // The order alternates, so that no side always follows the same one.
+      for (const [sideName, side] of round % 2 === 0 ? sides : sides.toReversed()) {
+        progress(`lifecycle ${name}, ${at}: ${sideName}`);
         await atRest();
-        const other = await bullmq.ask({
-          type: 'lifecycle',
-          queue,
-          port: redis.port,
-          workers,
-          slots,
-          tasks: scenario.peerTasks,
-          callers,
-          batch,
-          tag: queue,
-        });
-        if (round > 0) theirs.push(other.tasks / other.seconds);
-        await bullmq.ask({ type: 'obliterate', queue, port: redis.port });
+        const rate = await side.run(`r${round + warm}`);
+        if (round > 0) rates[sideName].push(rate);
       }
     }
   } finally {
     progress('');
-    await Promise.all([fleet.end(), bullmq?.end()]);
-    await Promise.all([quorate.stop(), redis?.stop()]);
+    await Promise.all(sides.map(([, side]) => side.stop()));
   }
+  const of = (side: SideName) => (rates[side].length === 0 ? null : series(rates[side]));
+  const over = (side: SideName) => of(side) && ratios(rates.quorate, rates[side]);
   return {
-    quorate: series(ours),
-    bullmq: theirs.length === 0 ? null : series(theirs),
-    ratio: theirs.length === 0 ? null : ratios(ours, theirs),
+    quorate: series(rates.quorate),
+    bullmq: of('bullmq'),
+    ratio: over('bullmq'),
+    replicated: of('replicated'),
+    replicatedRatio: over('replicated'),
+    base: of('base'),
+    baseRatio: over('base'),
   };
 }
 
+const selected = Object.entries(SCENARIOS).filter(
+  ([name]) => values.only?.some((part) => name.includes(part)) ?? true,
+);
+if (selected.length === 0) {
+  process.stderr.write(`error: --only matches none of: ${Object.keys(SCENARIOS).join('; ')}\n`);
+  process.exit(2);
+}
 const results: Record<string, Row> = {};
-for (const [name, scenario] of Object.entries(SCENARIOS))
-  if (name.includes(values.only)) results[name] = await compare(name, scenario);
+for (const [name, scenario] of selected) results[name] = await compare(name, scenario);
+const show = (figure: Series | null): string => (figure === null ? '' : spread(figure));
 printTable(
   `Lifecycles per second (submit to accepted completion), median (lowest .. highest) of ${rounds} interleaved rounds after ${warm} warm-up rounds`,
-  ['scenario', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
-  Object.entries(results).map(([name, of]) => [
-    name,
-    spread(of.quorate),
-    of.bullmq === null ? 'not installed' : spread(of.bullmq),
-    of.ratio === null ? '' : spread(of.ratio),
-  ]),
+  ['scenario', 'beside', 'Quorate', 'the other', 'Quorate / the other'],
+  Object.entries(results).flatMap(([name, of]) => {
+    const others = [
+      ['the base build', of.base, of.baseRatio],
+      ['BullMQ, one Redis, fsync always', of.bullmq, of.ratio],
+      ['BullMQ, Redis with two replicas', of.replicated, of.replicatedRatio],
+    ] as const;
+    const ran = others.filter(([, rate]) => rate !== null);
+    if (ran.length === 0) return [[name, '', spread(of.quorate), '', '']];
+    return ran.map(([other, rate, ratio]) => [
+      name,
+      other,
+      spread(of.quorate),
+      show(rate),
+      show(ratio),
+    ]);
+  }),
 );
-writeResult('lifecycle', { rounds, warm, tasks, peerTasks, results });
+// A run of some rows must not replace the published results of all.
+if (values.only === undefined && !values['no-peers'])
+  writeResult('lifecycle', { rounds, warm, tasks, peerTasks, results });

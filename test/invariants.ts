@@ -382,10 +382,13 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     task.status.attempt,
   );
   const survivesLoss = mayRunAgain(task) || isBeforeRollout(task.options);
+  const excusedLosses = Math.max(
+    task.status.history?.lostBefore ?? 0,
+    Number(task.status.prefetch === 'lost'),
+  );
   invariant(
     task.status.attempt - task.status.lostAttempts <= Math.max(1, task.options.maxAttempts) &&
-      task.status.lostAttempts - (task.status.history?.lostBefore ?? 0) <=
-        (survivesLoss ? task.options.maxLostAttempts : 0),
+      task.status.lostAttempts - excusedLosses <= (survivesLoss ? task.options.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,
     task.status.attempt,

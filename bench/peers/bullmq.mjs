@@ -1,4 +1,5 @@
 /** BullMQ on one Redis: add, addBulk, add to completed, add to started, and flows. Driven over IPC by the benches of the same subjects. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq';
 import { Pickups } from '../../dist/bench/support/latency.js';
 import { runWindow, SLOTS, WORKERS } from '../../dist/bench/support/payload.js';
@@ -32,8 +33,9 @@ serve(async (request) => {
       const all = new Promise((resolve) => {
         finish = resolve;
       });
+      const work = request.waitMs ? () => sleep(request.waitMs, null) : async () => null;
       workers = Array.from({ length: request.workers }, () => {
-        const worker = new Worker(request.queue, async () => null, { ...options(request.port), concurrency: request.slots });
+        const worker = new Worker(request.queue, work, { ...options(request.port), concurrency: request.slots });
         worker.on('completed', () => {
           completed += 1;
           if (completed === request.tasks) finish();
@@ -42,7 +44,8 @@ serve(async (request) => {
         return worker;
       });
       await Promise.all(workers.map((worker) => worker.waitUntilReady()));
-      const started = performance.now();
+      if (request.backlog) await queue.pause();
+      let started = performance.now();
       let next = 0;
       await Promise.all(
         Array.from({ length: request.callers }, async () => {
@@ -55,6 +58,10 @@ serve(async (request) => {
           }
         }),
       );
+      if (request.backlog) {
+        started = performance.now();
+        await queue.resume();
+      }
       await all;
       const seconds = (performance.now() - started) / 1000;
       await Promise.all(workers.map((worker) => worker.close()));

@@ -1,10 +1,18 @@
 /**
  * Many workers with no-op handlers in one process, as BullMQ's workers are in
- * bench/peers/bullmq.mjs; it also submits.
+ * bench/peers/bullmq.mjs; it also submits. An argument names the folder of another build, whose
+ * client and workers it then uses.
  */
-import { QuorateClient } from '../../src/client/index.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { pathToFileURL } from 'node:url';
+import type * as ClientModule from '../../src/client/index.js';
+import type * as WorkerModule from '../../src/worker/index.js';
+import { packageRoot } from '../../test/package-root.js';
 import { serve, waitFor } from './processes.js';
+
+const load = (path: string) =>
+  import(pathToFileURL(join(process.argv[2] ?? packageRoot(), 'dist/src', path)).href);
 
 export interface Fleet {
   readonly managers: readonly string[];
@@ -18,14 +26,25 @@ export interface Fleet {
   readonly groups?: number;
   /** Starts no task before all are submitted. */
   readonly backlog?: boolean;
+  /** How long each handler waits. Default: it returns at once. */
+  readonly waitMs?: number;
   readonly token?: string;
 }
 
-/** Real workers run for days, so they are reused across rounds with the same settings. */
-let standing: { readonly key: string; readonly workers: readonly Worker[] } | null = null;
+export interface FleetTiming {
+  readonly tasks: number;
+  readonly seconds: number;
+  /** With `backlog`: the part of `seconds` after the last submit. */
+  readonly drainSeconds: number;
+}
 
-async function stand({ managers, workers, slots, token }: Fleet): Promise<void> {
-  const key = JSON.stringify([managers, workers, slots]);
+/** Real workers run for days, so they are reused across rounds with the same settings. */
+let standing: { readonly key: string; readonly workers: readonly WorkerModule.Worker[] } | null =
+  null;
+
+async function stand({ managers, workers, slots, waitMs, token }: Fleet): Promise<void> {
+  const { defineHandlers, Worker }: typeof WorkerModule = await load('worker/index.js');
+  const key = JSON.stringify([managers, workers, slots, waitMs]);
   if (standing?.key === key) return;
   await Promise.all(standing?.workers.map((worker) => worker.close()) ?? []);
   const started = Array.from(
@@ -35,7 +54,7 @@ async function stand({ managers, workers, slots, token }: Fleet): Promise<void> 
         nodeId: `bench-${at}`,
         managers: [...managers],
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
-        handlers: defineHandlers({ noop: async () => null }),
+        handlers: defineHandlers({ noop: waitMs ? () => sleep(waitMs, null) : async () => null }),
         exec: false,
         dataDir: null,
         ...(token === undefined ? {} : { token }),
@@ -45,7 +64,8 @@ async function stand({ managers, workers, slots, token }: Fleet): Promise<void> 
   await Promise.all(started.map((worker) => worker.start()));
 }
 
-serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
+serve<Fleet, FleetTiming>(async (fleet) => {
+  const { QuorateClient }: typeof ClientModule = await load('client/index.js');
   const client = new QuorateClient({
     managers: [...fleet.managers],
     requestTimeout: 60_000,
@@ -90,6 +110,7 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
       }
     }),
   );
+  const submitted = performance.now();
   if (fleet.backlog) await client.queues.resume('noop');
   // Use the leader's count of accepted completions.
   let last = 0;
@@ -102,7 +123,11 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
     180_000,
     () => `${last} of ${fleet.tasks}`,
   );
-  const seconds = (performance.now() - started) / 1000;
+  const ended = performance.now();
   await client.close();
-  return { tasks: fleet.tasks, seconds };
+  return {
+    tasks: fleet.tasks,
+    seconds: (ended - started) / 1000,
+    drainSeconds: (ended - submitted) / 1000,
+  };
 });

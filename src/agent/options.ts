@@ -72,6 +72,7 @@ const WORKER_OPTIONS = [
   'maxTasksPerProcess',
   'python',
   'maxBlock',
+  'prefetch',
   'maxLogSize',
   'printTaskOutput',
   'imageRetention',

@@ -34,7 +34,7 @@ export const attemptLimit = (
 export const EXPLICIT_LOST_ATTEMPTS = 1 << 29;
 
 /** Whether the task may start again after a loss or a shutdown has interrupted it. */
-export const mayRunAgain = ({ options }: Task): boolean =>
+export const mayRunAgain = ({ options }: Pick<Task, 'options'>): boolean =>
   options.maxAttempts > 1 || (options.explicitMask & EXPLICIT_LOST_ATTEMPTS) !== 0;
 
 /** Whether the task must not start again by itself once its code may have run. */

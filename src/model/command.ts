@@ -106,10 +106,7 @@ type CommandBody =
       readonly volumes?: readonly VolumeRef[];
     }
   /** Assigns tasks to nodes. Each pair may fail on its own. */
-  | {
-      readonly type: 'assign';
-      readonly pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[];
-    }
+  | { readonly type: 'assign'; readonly pairs: readonly AssignedPair[] }
   /** After `deadlineMs` from now, the node's remaining tasks are stopped. */
   | {
       readonly type: 'setDraining';
@@ -275,6 +272,13 @@ type CommandBody =
   | { readonly type: 'verify' }
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
+
+export interface AssignedPair {
+  readonly taskId: TaskId;
+  readonly nodeId: NodeId;
+  /** The task may wait on the node for a slot (scheduler/prefetch.ts). From cluster version 4 on. */
+  readonly prefetched?: true;
+}
 
 /** Stores a file whole or not at all. */
 interface ApplyManifest {

@@ -7,6 +7,7 @@ import type { ClusterTime } from './time.js';
 import type { TaskKind } from './kind.js';
 import type { SerializedValue, StoredValue } from './payload.js';
 import type { Preemption } from './preemption.js';
+import type { PrefetchState } from './prefetch.js';
 
 export type Json =
   | null
@@ -448,6 +449,8 @@ export const NEW_STATUS = {
   attempt: 0,
   /** How many of those were lost, and did not count towards `maxAttempts`. */
   lostAttempts: 0,
+  /** null unless its first attempt was prefetched, and still waits on its node or was lost there. */
+  prefetch: null as PrefetchState | null,
   /** The epoch of the current or last attempt. */
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,

@@ -82,6 +82,8 @@ export const RULES = {
   postponedStepsMarked: { since: 4 },
   /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */
   preemption: { since: 2 },
+  /** `assign` can prefetch a task, whose loss before a reported start does not count. */
+  prefetching: { since: 4 },
   /** The settings say whether the cluster has ever had a proxy (controllers/proxy.ts). */
   proxyRemembered: { since: 4 },
   /** Purging a task that has not succeeded frees its unique key. */

@@ -15,6 +15,7 @@ import { NodeIndex } from './nodes/node-index.js';
 import { TaskOrder } from './order/order.js';
 import { takesOneSlot } from './nodes/packing.js';
 import { Pass, type PassContext, type Placement } from './pass.js';
+import { Prefetcher } from './prefetch.js';
 import { Offers } from './room/offers.js';
 import { Preemptions } from './room/preemptions.js';
 import { planQuarantined } from './room/quarantine.js';
@@ -44,6 +45,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
   readonly preemptions: Preemptions;
+  readonly prefetcher: Prefetcher;
   readonly #offers: Offers;
   readonly firstWriters: FirstWriters;
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
@@ -86,6 +88,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedClasses = new Set(state.queues.active);
     this.#changedNodes = new Set(state.nodes.values());
     this.preemptions = new Preemptions(this);
+    this.prefetcher = new Prefetcher(this, this.#offers);
   }
 
   /** Follows the changes of the state from now on. A state has at most one such scheduler. */
@@ -183,7 +186,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       hasWriters ||
       (arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot)));
     if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
-    const order = new TaskOrder(state, this.inFlight, nowMs);
+    const order = new TaskOrder(state, this.inFlight, nowMs, this.prefetcher.countWaiting());
     if (!new Pass(this, order, pairs).run(maxPairs, arrivals)) this.hasMore = true;
     // Read these nodes again in the next pass, because the plan may be rejected.
     for (const { node } of reservations.planned) this.#changedNodes.add(node);

@@ -117,9 +117,15 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     return client;
   }
 
-  /** Starts another worker. It runs handlers only, and none in threads. `close` closes it. */
+  /**
+   * Starts another worker. It runs handlers only, and none in threads. `close` closes it. Unlike a real
+   * worker, it prefetches only with `prefetch: true`, because on this clock every handler seems quick.
+   */
   async startWorker(
-    options: Pick<WorkerOptions, 'nodeId' | 'labels' | 'capacity' | 'devices' | 'secrets'> & {
+    options: Pick<
+      WorkerOptions,
+      'nodeId' | 'labels' | 'capacity' | 'devices' | 'secrets' | 'prefetch'
+    > & {
       readonly handlers: Handlers;
     },
   ): Promise<Worker> {
@@ -131,6 +137,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     const worker: Worker = new Worker({
       nodeId: `worker-${this.workers.length + 1}`,
       ...options,
+      prefetch: options.prefetch ?? false,
       capacity: { ...CAPACITY, ...options.capacity },
       handlers: withMiddleware(this.#supervise(() => worker)).defineHandlers(
         options.handlers as never,

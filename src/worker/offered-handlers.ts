@@ -16,6 +16,7 @@ import {
 } from './options.js';
 import type { Attempts } from './task/attempts.js';
 import { FEATURES } from '../model/features.js';
+import { PREFETCH_FEATURE } from '../model/prefetch.js';
 
 /** How long a worker waits for assignments of work that it no longer offers. */
 export const LAST_ASSIGNMENTS_MS = 2000;
@@ -109,7 +110,7 @@ function toCapabilities(
   const { containers, labels } = options;
   const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
   return {
-    features: Object.keys(FEATURES),
+    features: [...Object.keys(FEATURES), ...(options.prefetch === false ? [] : [PREFETCH_FEATURE])],
     allows: listAllowed(options),
     handlers: names.filter((name) => concurrency[name] !== 0),
     variant: fingerprint([schemas, containers, labels?.['version']]),

@@ -76,6 +76,12 @@ export interface WorkerOptions {
    */
   readonly maxBlock?: number | string;
   /**
+   * Whether the worker accepts up to 16 tasks beyond its slots while its handlers are quick, so that
+   * a slot does not idle between two tasks. A prefetched task that has not started within 100 ms
+   * returns to the cluster. Default: true.
+   */
+  readonly prefetch?: boolean;
+  /**
    * Whether tasks may run programs. The default is true only if the worker has no handlers and no
    * remote managers.
    */
@@ -238,6 +244,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     maxTasksPerProcess: true,
     python: true,
     maxBlock: true,
+    prefetch: true,
     exec: true,
     execUser: true,
     maxProcesses: true,

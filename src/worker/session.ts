@@ -120,6 +120,8 @@ export class WorkerSession {
   readonly #sender: ReportSender;
   /** The newest state that an assignment update of this session has shown. */
   #latestVersion: StateVersion = { term: 0, revision: 0 };
+  /** The assignments of the last whole set that follow in later updates. */
+  #laterEpochs = new Set<number>();
   #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
   #leaderAddress: string | null = null;
@@ -472,6 +474,8 @@ export class WorkerSession {
     const end = (reason: SessionEnd): void => {
       if (endReason !== null) return;
       endReason = reason;
+      // Without a session the worker would not hear of a cancel, or its own spec has changed.
+      this.#attempts.prefetched.handBackAll();
       // PERF: without a reason, abort() builds an exception with a stack.
       aborter.abort(reason);
     };
@@ -595,9 +599,19 @@ export class WorkerSession {
     });
     if (update.hosts) this.#options.onHosts(update.hosts, update.type === 'set');
     if (update.type === 'set') for (const each of update.assignments) attempts.refresh(each);
-    for (const { epoch, reason } of plan.stop) attempts.stop(epoch, reason);
+    for (const { epoch, reason } of plan.stop)
+      if (reason === 'handBack') attempts.handBack(epoch);
+      else attempts.stop(epoch, reason);
     for (const request of plan.neverStarted) attempts.neverStarted(request);
-    for (const assignment of plan.start) attempts.start(assignment);
+    for (const assignment of plan.start) {
+      attempts.start(assignment);
+      if (this.#laterEpochs.delete(assignment.epoch)) attempts.handBack(assignment.epoch);
+    }
+    // A whole set replaces changes that were missed, which may have recalled a prefetched attempt.
+    if (update.type === 'set') {
+      attempts.prefetched.handBackAll();
+      this.#laterEpochs = new Set(update.later);
+    }
     for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
     finishedEpochs.pruneThrough(update.revision);
     if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);

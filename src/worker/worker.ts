@@ -275,6 +275,7 @@ export class Worker {
         clock: this.#clock,
       }),
       onDevicesChanged: () => this.#session.reregister(),
+      getSlots: options.prefetch === false ? undefined : () => this.slots,
       instanceHost: {
         ports: new PortPool(this.#random, options.portRange),
         directories: new DirectoryLocks(),

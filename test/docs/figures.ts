@@ -35,8 +35,24 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ),
   ],
   lifecycle: ({ results }) => [
-    ['tasks a second', 'Quorate', 'BullMQ', 'ratio'],
-    ...Object.entries(results).map(([name, of]) => row(name, of.quorate, of.bullmq, of.ratio)),
+    [
+      'tasks a second',
+      'Quorate',
+      'BullMQ',
+      'ratio',
+      'over BullMQ with two replicas',
+      'over `baseline`',
+    ],
+    ...Object.entries(results).map(([name, of]) =>
+      row(
+        name,
+        of.quorate,
+        of.bullmq,
+        of.ratio,
+        of.replicatedRatio ?? undefined,
+        of.baseRatio ?? undefined,
+      ),
+    ),
   ],
   'compare-lifecycle': ({ ratios }) => [
     ['', 'this build over the baseline'],

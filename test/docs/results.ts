@@ -23,7 +23,11 @@ type OverloadFigure = 'offered' | 'accepted' | 'completed' | 'elections' | 'node
 
 interface Results {
   submit: { results: ByName<ByName<{ rate: Series; quorateOver: Series | null }>> };
-  lifecycle: { results: ByName<Beside<'bullmq'>> };
+  lifecycle: {
+    results: ByName<
+      Beside<'bullmq'> & Partial<Record<'replicatedRatio' | 'baseRatio', Series | null>>
+    >;
+  };
   'compare-lifecycle': { ratios: ByName<Series> };
   latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
   /** The cells are: without TLS, with it, the peer, and the two ratios. */

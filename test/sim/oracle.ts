@@ -28,6 +28,7 @@ import { readPayload } from '../../src/cluster/state/payloads.js';
 import { checkInvariants, checkPayloads } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
 import { findTask, taskView, type TaskSnapshot } from '../../src/cluster/queries/views.js';
+import { PrefetchChecker } from './checkers/prefetch.js';
 import { QueueChecker } from './checkers/queues.js';
 import type { Entry } from '../../raft/entry.js';
 import { revision } from '../../src/model/ids.js';
@@ -64,6 +65,7 @@ export class Oracle {
   readonly reads = new ReadChecker();
   readonly schedules = new ScheduleChecker();
   readonly queues = new QueueChecker();
+  readonly prefetch = new PrefetchChecker();
   readonly workflows = new WorkflowChecker();
   readonly steps = new StepChecker();
   /** What each event has added to the digest of all records, oldest first. */
@@ -141,6 +143,7 @@ export class Oracle {
       this.versions.batch(block, outcomes, this.state);
       this.rollouts.batch(block, outcomes, this.state);
       this.queues.batch(block, outcomes);
+      this.prefetch.batch(block, outcomes, this.state, this.finished);
       this.schedules.block(block, outcomes, entry.index);
       this.asked.block(...plain, entry.index);
       const touched = getTasks(block, outcomes);

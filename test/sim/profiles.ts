@@ -234,6 +234,8 @@ export interface Plan {
   readonly services: boolean;
   /** Half of the jobs are preemptible, at a low priority. */
   readonly preemption: boolean;
+  /** The first client keeps a backlog of quick tasks, so that workers prefetch. */
+  readonly quickBacklog?: boolean;
   /** Clients also submit handlers with steps, waits and children. */
   readonly steps: boolean;
   /** The versions that the managers know. Default: those of this build. */

@@ -141,6 +141,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   take('raft.', raft.stats);
   take('tasks.', oracle.ledger.stats);
   take('queues.', oracle.queues.stats);
+  take('prefetch.', oracle.prefetch.stats);
   take('workflows.', oracle.workflows.stats);
   take('steps.', oracle.steps.stats);
   take('services.', oracle.places.stats);

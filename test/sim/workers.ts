@@ -16,9 +16,13 @@ import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
 import { isWorkflowId } from './checkers/workflows.js';
+import type { Heard } from './checkers/prefetch.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { checkResults } from './graphs.js';
 import { createStepHandlers } from './steps.js';
 import { SimVolumes, USAGE } from './volumes.js';
+
+const SLOTS = 6;
 
 /**
  * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
@@ -40,6 +44,9 @@ export class SimWorker {
   stopping = false;
   /** The runs that obey their abort signal. Stubborn and deadly runs do not. */
   readonly #abortableRuns = new Set<object>();
+  /** What the current process has heard from the leader, and the runs that use its slots. */
+  #heard: Heard = { revision: 0, arrivedAt: new Map(), stopped: new Set() };
+  #slotRuns = new Set<object>();
 
   constructor(world: World, nodeId: string, zone: string, random: SimRandom) {
     this.#world = world;
@@ -55,6 +62,8 @@ export class SimWorker {
     const world = this.#world;
     const process = world.newProcess(this.nodeId);
     this.process = process;
+    this.#heard = { revision: 0, arrivedAt: new Map(), stopped: new Set() };
+    this.#slotRuns = new Set();
     process.at(0, 'worker', () => {
       const handlers: Handlers = {
         ...(world.plan.steps && createStepHandlers(world, process)),
@@ -97,7 +106,7 @@ export class SimWorker {
         nodeId: this.nodeId,
         managers: world.addresses,
         labels: { zone: this.#zone },
-        capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: 6 },
+        capacity: { cpuMillis: 4000, memoryMiB: 2048, slots: SLOTS },
         devices: { gpu: ['0', '1', '2'] },
         handlers,
         advertise: this.nodeId,
@@ -113,7 +122,10 @@ export class SimWorker {
             ...(world.plan.services && { container: servers }),
           },
         }),
-        connection: world.lines(process, this.nodeId, this.#random.fork('lines')),
+        connection: this.#overhear(
+          process,
+          world.lines(process, this.nodeId, this.#random.fork('lines')),
+        ),
         identity: this.#identity,
         ...(world.plan.services && { volumeStore: this.#volumes, measureUsage: () => this.usage }),
         clock: process.clock,
@@ -194,6 +206,25 @@ export class SimWorker {
     }
   }
 
+  /** Shows each assignment update to the checker of prefetching, just before the worker reads it. */
+  #overhear({ clock }: Process, connection: ConnectionPort): ConnectionPort {
+    const heard = this.#heard;
+    const { prefetch } = this.#world.oracle;
+    const watch = connection.watch.bind(connection);
+    connection.watch = async (...call) => {
+      const opened = await watch(...call);
+      if (opened.kind !== 'ok') return opened;
+      const lines = (async function* () {
+        for await (const update of opened.lines) {
+          prefetch.hear(heard, update, clock.nowMs());
+          yield update;
+        }
+      })();
+      return { ...opened, lines };
+    };
+    return connection;
+  }
+
   /** Under a random workload, one of three or more workers is faulty until the world is healed. */
   get #fault(): 'broken' | 'outdated' | null {
     const { plan, healthySinceMs } = this.#world;
@@ -208,6 +239,7 @@ export class SimWorker {
 
   async #work(process: Process, input: WorkInput, context: HandlerContext): Promise<Json> {
     const { runs, scheduler } = this.#world;
+    const slotRuns = this.#slotRuns;
     let run: ReturnType<typeof runs.started>;
     try {
       if (
@@ -216,12 +248,22 @@ export class SimWorker {
       )
         throw new SimFailure('payloads', `${context.taskId} got the input of another task`);
       run = runs.started(context, this.nodeId, scheduler.nowMs);
+      const [{ taskId, epoch }, freeSlots] = [context, SLOTS - slotRuns.size];
+      this.#world.oracle.prefetch.started(
+        this.#heard,
+        taskId,
+        epoch,
+        freeSlots,
+        process.clock.nowMs(),
+      );
     } catch (error) {
       // Throwing into the worker would only fail the attempt.
       scheduler.breakWith(error);
       throw error;
     }
     if (input.fate !== 'stubborn' && input.fate !== 'deadly') this.#abortableRuns.add(run);
+    // A worker frees the slot of a superseded attempt even if its code ignores the signal.
+    if (input.fate !== 'stubborn' && input.fate !== 'deadly') slotRuns.add(run);
     const aborted = new Promise<void>((resolve) => {
       if (context.signal.aborted) resolve();
       else context.signal.addEventListener('abort', () => resolve(), { once: true });
@@ -268,6 +310,7 @@ export class SimWorker {
       throw error;
     } finally {
       this.#abortableRuns.delete(run);
+      slotRuns.delete(run);
     }
   }
 }

@@ -182,6 +182,8 @@ export class Workload {
       this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
       this.#keepBacklog(new SimRandom(plan.seed, 'backlog'));
     }
+    if (plan.quickBacklog && clients[0] === this)
+      this.#keepQuickBacklog(new SimRandom(plan.seed, 'quick backlog'));
     if (plan.steps) {
       const random = new SimRandom(plan.seed, `steps of ${this.name}`);
       this.#keepGraphs(new StepWorkload(this.name, this.client, random), random, 250);
@@ -337,6 +339,62 @@ export class Workload {
         });
       this.#keepBacklog(random);
     });
+  }
+
+  /**
+   * In the background, submits bursts of quick tasks until the cluster is healed. A few are slow, urgent,
+   * or may not be prefetched. Now and then it cancels one that is on a node, or pauses their queue.
+   */
+  #keepQuickBacklog(random: SimRandom, turn = 0): void {
+    const { client } = this;
+    const world = this.#world;
+    const draw = (): TaskRequest => {
+      const input: WorkInput = {
+        ms: random.pick(random.chance(0.02) ? [300] : [1, 10, 20, 30]),
+        fate: 'ok',
+      };
+      const rare = [{ priority: 5 }, { maxAttempts: 1 }, { resources: { cpuMillis: 100 } }];
+      return {
+        id: `${this.name}-${this.#tasks++}`,
+        run: { type: 'handler', name: 'work', input },
+        queue: 'quick',
+        group: random.pick(['', 'x']),
+        maxLostAttempts: 1,
+        ...(random.chance(0.04) && random.pick(rare)),
+      };
+    };
+    this.process.at(50, 'client', () => {
+      if (this.stopped || world.healthySinceMs !== null) return;
+      const { queues, tasks } = world.oracle.state;
+      const pending = queues.byName.get('quick')?.counts.pending ?? 0;
+      if (turn % 6 === 0 && pending < 20 && this.underWay.size < 8)
+        this.#operation('submit', async () => {
+          await Promise.all(Array.from({ length: 50 }, () => client.submit(draw())));
+        });
+      const waiting = [...tasks.values()].findLast(({ status }) => status.prefetch === 'waiting');
+      if (waiting?.options.queue === 'quick' && random.chance(0.3))
+        this.#operation('cancel', async () => {
+          if (random.chance(0.5)) await this.#pauseBriefly('quick');
+          else
+            await client.cancel(waiting.id).catch((error: QuorateError) => {
+              if (error.code !== 'taskFinished' && error.code !== 'taskNotFound') throw error;
+            });
+        });
+      this.#keepQuickBacklog(random, turn + 1);
+    });
+  }
+
+  /** Resumes the queue even if that takes many tries, or its tasks would never finish. */
+  async #pauseBriefly(queue: string): Promise<void> {
+    const { queues } = this.client;
+    await queues.pause(queue).catch(() => {});
+    do await sleep(this.process.clock, 50);
+    while (
+      !(await queues.resume(queue).then(
+        () => true,
+        () => false,
+      ))
+    );
   }
 
   /** Tasks with a unique key stay in one queue, so that their keys collide. */

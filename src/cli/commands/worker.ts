@@ -77,6 +77,7 @@ export interface Flags extends ServiceFlags {
   tokenFile?: string;
   drainTimeout: string;
   maxBlock: string;
+  prefetch?: boolean;
   listenMetrics?: string;
   advertise?: string;
   bindAddress?: string;
@@ -222,6 +223,10 @@ export function createCommand(): Command {
       '5m',
     )
     .option(
+      '--prefetch',
+      'accept up to 16 tasks beyond --slots while its handlers are quick, and return those that wait for 100 ms (default: on; --no-prefetch turns it off)',
+    )
+    .option(
       '--advertise <host>',
       'the address at which others reach the instances of services on this node (default: the address from which the worker reaches the managers)',
     )
@@ -321,6 +326,7 @@ export function parseNodeFlags(flags: Omit<Flags, 'managers'>, local: boolean) {
       execUser: parseOptional(checkExecUser, flags.execUser, name('--exec-user')),
       maxProcesses: parseOptional(parseInteger, maxProcesses, name('--max-processes'), 1, 4e6),
       allowServiceExec: flags.allowServiceExec,
+      prefetch: flags.prefetch,
       dockerHost: flags.dockerHost,
       maxBlock: parseDurationFlag(flags.maxBlock, name('--max-block')),
       listenMetrics: parseOptional(parseEndpointFlag, listenMetrics, name('--listen-metrics')),

@@ -1,7 +1,7 @@
 import type { InstanceStatus } from '../../model/service.js';
 import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.js';
 import { pickHints, type RetryHints } from '../../model/attempts.js';
-import type { CommandBatch, Command, ReportItem } from '../../model/command.js';
+import type { AssignedPair, CommandBatch, Command, ReportItem } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { assertJson } from '../codec/fields.js';
 import {
@@ -111,8 +111,13 @@ function packCommand(command: Command): unknown {
     }
     case 'assign': {
       const ids: string[] = [];
-      for (const { taskId, nodeId } of command.pairs) ids.push(taskId, nodeId);
-      return [PACKED_TAGS.assign, ids];
+      const positions: number[] = [];
+      for (const { taskId, nodeId, prefetched } of command.pairs) {
+        if (prefetched) positions.push(ids.length / 2);
+        ids.push(taskId, nodeId);
+      }
+      const packed = [PACKED_TAGS.assign, ids];
+      return positions.length === 0 ? packed : [...packed, positions];
     }
     default:
       assertJson(command, command.type);
@@ -134,7 +139,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
           ...(packed.length > 4 && { volumes: packed[4] }),
         };
       case PACKED_TAGS.assign:
-        return { type: 'assign', pairs: unpackPairs(packed[1]) };
+        return { type: 'assign', pairs: unpackPairs(packed[1], packed[2]) };
     }
   } else {
     const type = (packed as Command | null)?.type;
@@ -191,9 +196,17 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
   return { taskId, epoch, state, progress: (packed[4] ?? null) as Progress | null };
 }
 
-function unpackPairs(packed: readonly string[]): { taskId: TaskId; nodeId: NodeId }[] {
-  const pairs: { taskId: TaskId; nodeId: NodeId }[] = [];
+/** `prefetched` has the positions of the prefetched pairs. */
+function unpackPairs(
+  packed: readonly string[],
+  prefetched: readonly number[] = [],
+): AssignedPair[] {
+  const pairs: AssignedPair[] = [];
   for (let offset = 0; offset < packed.length; offset += 2)
     pairs.push({ taskId: packed[offset] as TaskId, nodeId: packed[offset + 1] as NodeId });
+  for (const position of prefetched) {
+    const { taskId, nodeId } = pairs[position] as AssignedPair;
+    pairs[position] = { taskId, nodeId, prefetched: true };
+  }
   return pairs;
 }

@@ -36,6 +36,7 @@ import {
   abandonAttempt,
   applyDelay,
   endAttempt,
+  endPrefetch,
   lastAttempt,
   markStuck,
   withLastAttempt,
@@ -247,7 +248,7 @@ function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress 
   const { state, events } = context;
   if (task.status.state === 'assigned') {
     const attempts = withLastAttempt(task, { ...lastAttempt(task), startedAt: state.nowMs });
-    changeTask(context, task, { state: 'running', attempts });
+    changeTask(context, task, { state: 'running', attempts, prefetch: endPrefetch(task, null) });
     events.push({
       type: 'started',
       taskId: task.id,

@@ -21,7 +21,9 @@ import {
   type StopCause,
   MAX_RETAINED_ATTEMPTS,
 } from '../../model/attempts.js';
-import type { Outcome } from '../../model/command.js';
+import type { AssignedPair, Outcome } from '../../model/command.js';
+import { hasRule } from '../../model/versions.js';
+import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../queries/prefetch.js';
 import { isOverdue } from '../state/deadlines.js';
 import { addFinished, findFinished } from '../state/finished.js';
 import { canColocate, canPlace, addUsage } from '../state/fit.js';
@@ -283,10 +285,7 @@ function sendStop(
 }
 
 /** Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. */
-export function assign(
-  context: ApplyContext,
-  pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[],
-): Outcome {
+export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
   const { state } = context;
   // Tasks that this batch has released get their turns first, as if the batch had ended here.
   if (settleLinkedTasks(state)) context.placeable = true;
@@ -294,23 +293,33 @@ export function assign(
   for (const pair of pairs) {
     const task = state.tasks.get(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
+    const isPrefetched = pair.prefetched === true && hasRule(state, 'prefetching');
     const fits =
       task !== undefined &&
       node !== undefined &&
       task.status.state === 'pending' &&
       findStartBlocker(state, task, state.nowMs) === null &&
-      canPlace(node, task.schedulingClass);
+      (isPrefetched
+        ? isPrefetchable(state, task, state.nowMs) &&
+          acceptsPrefetched(state, node) &&
+          canPrefetchOn(node, task.schedulingClass, node)
+        : canPlace(node, task.schedulingClass));
     const mayStart =
       fits &&
       !excludesNode(state, task, node) &&
       canColocate(state, node, task) &&
       !isOverdue(task, state.nowMs);
-    epochs.push(mayStart ? assignOne(context, task, node) : epoch(0));
+    epochs.push(mayStart ? assignOne(context, task, node, isPrefetched) : epoch(0));
   }
   return { code: 'assigned', epochs };
 }
 
-function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epoch {
+function assignOne(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): Epoch {
   const { state } = context;
   recordStart(context, task, node);
   const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
@@ -331,6 +340,7 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     nodeId: node.id,
     backoffUntil: 0,
     suspension: null,
+    prefetch: isPrefetched ? 'waiting' : endPrefetch(task, null),
     attempts:
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
@@ -358,6 +368,15 @@ function assignOne(context: ApplyContext, task: TaskEntry, node: NodeEntry): Epo
     waitedMs,
   });
   return state.epoch;
+}
+
+/** The task's `prefetch` once its attempt waits no more. `outcome` is null if that attempt goes on. */
+export function endPrefetch(
+  { status: { prefetch } }: TaskEntry,
+  outcome: AttemptOutcome | null,
+): TaskStatus['prefetch'] {
+  if (prefetch !== 'waiting') return prefetch;
+  return outcome === 'lost' ? 'lost' : null;
 }
 
 export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch: Epoch): Outcome {
@@ -440,17 +459,22 @@ export function endAttempt(
   // A handler that undoes its work without a cancel has missed its deadline.
   const endsLate =
     undoReason !== null && !cancelRequested && (outcome === 'cancelled' || outcome === 'succeeded');
+  const isExcused = outcome === 'lost' && task.status.prefetch === 'waiting';
+  const cause = isExcused
+    ? `${reason}. The task was prefetched, so this loss does not count`
+    : reason;
   const attempt: Attempt = {
     ...open,
     finishedAt: state.nowMs,
     outcome: endsLate || (deadlineMissed && outcome === 'succeeded') ? 'timedOut' : outcome,
-    reason: open.reason ?? (endsLate || outcome === 'cancelled' ? undoReason : null) ?? reason,
+    reason: open.reason ?? (endsLate || outcome === 'cancelled' ? undoReason : null) ?? cause,
     errors: open.reason === null && reported !== null ? reported.errors : open.errors,
   };
   // If the worker has survived the attempt, the task leaves quarantine.
   const hasSurvived = outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected';
   changeTask(context, task, {
     attempts: withLastAttempt(task, attempt),
+    prefetch: endPrefetch(task, outcome),
     evicted: false,
     stuckAt: 0,
     result: null,
@@ -515,9 +539,13 @@ function keepLog(
 /** Logs leave most of what a full state may grow by to the steps. */
 const LOG_OVERDRAFT = 0.01;
 
-/** The lost attempts that count: each newly finished step renews the budget. */
+/**
+ * The lost attempts that count. Each newly finished step renews the budget. The loss of a prefetched
+ * attempt that may not have started never counts, and is always the task's first.
+ */
 export const countLosses = ({ status }: TaskEntry): number =>
-  status.lostAttempts - (status.history?.lostBefore ?? 0);
+  status.lostAttempts -
+  Math.max(status.history?.lostBefore ?? 0, status.prefetch === 'lost' ? 1 : 0);
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>

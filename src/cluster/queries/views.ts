@@ -37,6 +37,7 @@ import {
 import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { type PayloadReader, readValue, type SerializedValue } from '../../model/payload.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
+import { countPrefetched } from './prefetch.js';
 import { dependencyView } from './workflows.js';
 import type { TaskKind } from '../../model/kind.js';
 import { invariant } from '../../model/invariant.js';
@@ -113,6 +114,7 @@ const {
   generation: _generation,
   suspension: _suspension,
   preemption: _preemption,
+  prefetch: _prefetch,
   ...VIEW_FIELDS
 } = NEW_STATUS;
 
@@ -205,6 +207,7 @@ export interface NodeSnapshot
   degraded: string[];
   stuckTasks: number;
   used: Resources;
+  prefetched?: number;
   kept?: Resources;
   usedDevices: DeviceCounts;
   tasks: number;
@@ -212,11 +215,13 @@ export interface NodeSnapshot
 
 export function nodeView(node: NodeEntry): NodeSnapshot {
   const { volumes: _, ...spec } = pickFields(NODE_SPEC, node);
+  const prefetched = countPrefetched(node);
   return {
     id: node.id,
     state: node.state,
     ...spec,
-    used: { ...node.used },
+    used: { ...node.used, slots: node.used.slots - prefetched },
+    ...(prefetched > 0 && { prefetched }),
     ...(node.kept && {
       kept: {
         cpuMillis: sumKept(node, 'cpuMillis', 'room', null),

@@ -38,6 +38,7 @@ import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../../cluster/codec/json.js';
 import { hasRule } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { declaresPrefetch } from '../../cluster/queries/prefetch.js';
 import { withSecrets } from './assigned-secrets.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
@@ -48,6 +49,7 @@ export function withContext(
 ): Assignment {
   const application = getApplication(state, spec);
   if (application !== '') Object.assign(given, { application });
+  addPrefetch(given, spec, state);
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
@@ -61,6 +63,14 @@ export function withContext(
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
+}
+
+/** A worker that prefetches must count its slots. PERF: changes the assignment, as `withSubmit` does. */
+function addPrefetch(assignment: Assignment, { options, status }: Task, state: ClusterState): void {
+  if (status.prefetch === 'waiting') Object.assign(assignment, { prefetched: true });
+  const { slots } = options.resources;
+  const node = slots === 1 ? undefined : state.nodes.get(status.nodeId as NodeId);
+  if (node !== undefined && declaresPrefetch(node)) Object.assign(assignment, { slots });
 }
 
 /** A worker reads the rest of a longer history itself, so that an update stays small. */

@@ -54,6 +54,7 @@ import { hostController } from './controllers/hosts.js';
 import { preemptionController } from './controllers/preemption.js';
 import { volumeController } from './controllers/volumes.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { recallPrefetched } from './prefetch-recalls.js';
 import { isAtMostOnce } from '../../model/attempts.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
@@ -273,6 +274,7 @@ export class Leadership implements ControllerContext {
   /** Called when a batch that went through `completeBatch` was applied. */
   batchApplied(commands: readonly Command[]): void {
     if (this.#isPlacing) callController('placement', () => this.placement.applied(commands));
+    recallPrefetched(this.host.state, commands, this.watches);
   }
 
   /** Called in each iteration of the replica's loop that has applied entries. */

@@ -106,6 +106,12 @@ export const NodeViewSchema = Type.Object({
   address: Nullable(Type.String()),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
+  prefetched: Type.Optional(
+    Type.Integer({
+      description:
+        'How many of its tasks are prefetched, and wait for a slot. They do not count in `used`. Missing if there are none',
+    }),
+  ),
   stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),
   slowed: Type.Array(Type.String(), {
     description:

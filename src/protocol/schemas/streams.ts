@@ -29,6 +29,13 @@ const AssignedPort = Type.Object({
 
 /** What an assignment has only where it applies. */
 const OptionalFields = {
+  prefetched: Type.Boolean({
+    description: 'It may start only in a free slot, and is released if that takes over 100 ms',
+  }),
+  slots: Type.Integer({
+    description:
+      'For a worker with the feature `prefetch`: the slots that it uses, unless that is 1',
+  }),
   resources: ResourcesSchema,
   maxStepAttempts: Type.Integer(),
   pacesRetries: Type.Boolean({
@@ -132,6 +139,9 @@ export const StopRequestSchema = Type.Object({
   taskId: Type.String(),
   epoch: Type.Integer(),
   reason: Type.String({ description: 'cancelled, timeout, deadline, drain or superseded' }),
+  unlessStarted: Type.Optional(
+    Type.Boolean({ description: 'For a prefetched attempt: if it has started, it runs on' }),
+  ),
 });
 
 const version = { term: Type.Integer(), revision: Type.Integer() };

@@ -243,6 +243,12 @@ export const ReportsBodySchema = Type.Object({
   items: Type.Array(ReportItemSchema, { maxItems: 10_000 }),
   /** With items: the volumes whose generation has risen since the last acknowledged report. */
   volumes: Type.Optional(DeclaredVolumes),
+  /** From a worker with the feature `prefetch`: how long the handlers that succeed here take. */
+  runTimes: Type.Optional(
+    Type.Array(Type.Object({ handler: Id, ms: Type.Integer({ minimum: 0, maximum: 1e9 }) }), {
+      maxItems: 10_000,
+    }),
+  ),
   /** Without items: what the machine uses now. */
   usage: Type.Optional(NodeUsageSchema),
   /** With `usage`: what its programs and containers use. Workers of 0.6.0 leave it out. */
@@ -306,6 +312,10 @@ export interface Assignment extends RunOptions {
       };
   /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;
+  /** It may start only when a slot is free, and is released if that takes more than 100 ms. */
+  readonly prefetched?: true;
+  /** For a worker with the feature `prefetch`: how many slots it uses. Missing if that is 1. */
+  readonly slots?: number;
   /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
   readonly maxStepAttempts?: number;
   /** Managers apply rate limits and holds to a step's retry in its slot, and let the timeout rest. */
@@ -409,6 +419,8 @@ export interface StopRequest {
   readonly reason: Exclude<StopCause, 'preempted'> | 'superseded';
   /** With `drain`: more urgent work needs its room. Workers of 0.4.0 know no such reason. */
   readonly preempted?: true;
+  /** With `drain`, for a prefetched attempt: if it has started already, it runs on. */
+  readonly unlessStarted?: true;
 }
 /** The history of this attempt's task has grown to `length` entries. */
 export interface HistoryLength {

@@ -291,6 +291,8 @@ function stateSummary(task: Task, nowMs: number): string {
     case 'pending':
       return 'The task is pending.';
     case 'assigned':
+      if (task.status.prefetch === 'waiting' && cause === null)
+        return `The task is prefetched on node ${task.status.nodeId}, and its start has not been reported yet (${tries}). If it gets no slot there within 100 ms, the worker hands it back.`;
       return `Assigned to node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch}); the worker has not reported a start yet${stopNote}.`;
     case 'running':
       return `Running on node ${task.status.nodeId} for ${formatDuration(Math.max(0, nowMs - (last?.startedAt ?? nowMs)))} (${tries}, epoch ${task.status.epoch})${stopNote}.`;

@@ -136,9 +136,17 @@ export class TaskOrder {
   readonly #skipped = new Map<Requirements, boolean>();
   /** Closed lanes that reports in flight, or the time since the last batch, may open. */
   readonly #freed: ReadonlyMap<SchedulingClass, readonly Lane[]>;
+  readonly #prefetched: ReadonlyMap<string, number> | null;
   #turn: number;
 
-  constructor(state: ClusterState, inFlight: InFlight, nowMs: ClusterTime) {
+  /** `prefetched` has the number of each queue's tasks that wait on nodes, and use no slot yet. */
+  constructor(
+    state: ClusterState,
+    inFlight: InFlight,
+    nowMs: ClusterTime,
+    prefetched: ReadonlyMap<string, number> | null = null,
+  ) {
+    this.#prefetched = prefetched;
     this.#state = state;
     this.#inFlight = inFlight;
     this.#changes = inFlight.queueChanges();
@@ -357,7 +365,7 @@ export class TaskOrder {
       entry,
       hasInstances: entry?.kind === 'instance',
       settings,
-      slots: (entry?.slots ?? 0) + change.slots,
+      slots: (entry?.slots ?? 0) + change.slots - (this.#prefetched?.get(name) ?? 0),
       groups: new Map(),
       turns: foreseeTurns(this.#changes, name, entry),
       ready: new Heap<PassGroup>(ranksFirst, setHeapIndex),

@@ -59,6 +59,11 @@ export class Offers {
     this.#state = state;
   }
 
+  /** Whether such a replica waits, or may wait since places have changed. */
+  get hasReplicas(): boolean {
+    return this.#replicas?.length !== 0;
+  }
+
   placesChanged(): void {
     this.#replicas = null;
   }

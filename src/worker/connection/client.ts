@@ -10,7 +10,8 @@ import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { RouteName } from '../../protocol/routes.js';
 import { SharedLease } from '../shared/lease.js';
-import type { HeartbeatConfig, ConnectionPort, LeaseTerms } from './port.js';
+import { PrefetchClaims } from '../shared/prefetch-claims.js';
+import type { HeartbeatConfig, ConnectionPort, LeaseTerms, ReportedItem } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
 import { unreachable } from '../../client/response.js';
 
@@ -26,6 +27,8 @@ interface ResponseListener {
  */
 export class ConnectionClient implements ConnectionPort {
   readonly #post: (command: ConnectionCommand) => void;
+  readonly #flush: () => void;
+  readonly #claims = new PrefetchClaims();
   readonly #clock: Clock;
   readonly #onClose: () => void;
   readonly #receive: (timeoutMs: number) => readonly ConnectionEvent[];
@@ -46,15 +49,19 @@ export class ConnectionClient implements ConnectionPort {
     readonly managers: readonly string[];
     readonly clock: Clock;
     readonly post: (command: ConnectionCommand) => void;
+    /** Delivers the posted commands now, because the main loop may be about to block. */
+    readonly flush?: () => void;
     readonly onClose?: () => void;
     /** Blocks until messages from the connections arrive, or for `timeoutMs`. For callSync. */
     readonly receive?: (timeoutMs: number) => readonly ConnectionEvent[];
   }) {
     this.#post = options.post;
+    this.#flush = options.flush ?? (() => {});
     this.#clock = options.clock;
     this.#onClose = options.onClose ?? (() => {});
     this.#receive = options.receive ?? (() => []);
     this.addManagers(options.managers);
+    this.#post({ type: 'guardPrefetched', memory: this.#claims.memory });
   }
 
   /** Handles a message from the connections. */
@@ -135,6 +142,12 @@ export class ConnectionClient implements ConnectionPort {
     this.#requestedLeases.set(terms.epoch, { lease, onAcquired });
     this.#post({ type: 'holdLease', terms, memory: lease.memory });
     return lease;
+  }
+
+  claimPrefetched(epoch: number, unsent: readonly ReportedItem[]): boolean {
+    if (unsent.length > 0) this.#post({ type: 'keepOutcomes', items: unsent });
+    this.#flush();
+    return this.#claims.claimThrough(epoch) < epoch;
   }
 
   onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {

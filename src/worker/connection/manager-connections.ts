@@ -15,7 +15,14 @@ import { jitter, type Random } from '../../shared/random.js';
 import type { BodyOf, ResponseOf } from '../../protocol/http.js';
 import { SharedLease } from '../shared/lease.js';
 import { LeaseRenewer } from './lease-renewer.js';
-import { CALL_TIMEOUT_MS, type HeartbeatConfig, type LeaseTerms } from './port.js';
+import { PrefetchClaims } from '../shared/prefetch-claims.js';
+import {
+  CALL_TIMEOUT_MS,
+  type HeartbeatConfig,
+  type LeaseTerms,
+  type ReportedItem,
+} from './port.js';
+import { PrefetchGuard } from './prefetch-guard.js';
 import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
 
 /** A message from the worker's main thread to its connections. */
@@ -41,6 +48,10 @@ export type ConnectionCommand =
   | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
   /** `memory` is that of a SharedLease. */
   | { readonly type: 'holdLease'; readonly terms: LeaseTerms; readonly memory: BigInt64Array }
+  /** `memory` is that of the worker's PrefetchClaims. */
+  | { readonly type: 'guardPrefetched'; readonly memory: BigInt64Array }
+  /** Outcomes to report if the main thread does not do so soon. */
+  | { readonly type: 'keepOutcomes'; readonly items: readonly ReportedItem[] }
   /** Responds to a request from this manager. */
   | { readonly type: 'response'; readonly address: string; readonly response: WorkerResponse }
   | { readonly type: 'close' };
@@ -141,6 +152,9 @@ export class ManagerConnections {
   readonly #leases: LeaseRenewer;
   /** The latest renewal of leases. */
   #renewal = { id: FIRST_OWN_ID, resolve: (_renewed: readonly number[]): void => {} };
+  #guard: PrefetchGuard | null = null;
+  /** The id of the guard's latest report. These ids are above those of renewals. */
+  #guardReportId = 2 * FIRST_OWN_ID;
   #target: string | null = null;
   #cluster: ClusterRef | null = null;
   /** The node of the worker. Every manager is told, because each can have requests. */
@@ -180,6 +194,7 @@ export class ManagerConnections {
         this.#policy ??= createAddressPolicy(command.addresses, this.#usesSystemCas);
         return;
       case 'send':
+        if (REPORT_PREFIX.test(command.text)) this.#guard?.onReport();
         this.#send(command);
         return;
       case 'cancel':
@@ -195,6 +210,14 @@ export class ManagerConnections {
         this.#leases.add(command.terms, new SharedLease(this.#clock, command.memory), () =>
           this.#emit({ type: 'leaseAcquired', epoch: command.terms.epoch }),
         );
+        return;
+      case 'guardPrefetched':
+        this.#guard = new PrefetchGuard(this.#clock, new PrefetchClaims(command.memory), (items) =>
+          this.#sendGuardReport(items),
+        );
+        return;
+      case 'keepOutcomes':
+        this.#guard?.keep(command.items);
         return;
       case 'response': {
         const connection = this.#connections.get(command.address);
@@ -382,6 +405,7 @@ export class ManagerConnections {
       const key = start[2];
       if (key === 'update') connection.updatesReceived++;
       else request.timer.cancel();
+      if (key === 'update') this.#guard?.onUpdate(text);
       if (!request.stream || key === 'problem' || key === 'end') connection.pending.delete(id);
       this.#emit({ type: 'text', id, text });
       return;
@@ -481,6 +505,22 @@ export class ManagerConnections {
         timeoutMs,
         stream: false,
       });
+    });
+  }
+
+  /** Nobody waits for the response, because the main thread repeats these items. */
+  #sendGuardReport(items: readonly ReportedItem[]): void {
+    if (this.#heartbeat === null) return;
+    const { nodeId, session, address } = this.#heartbeat.config;
+    const id = ++this.#guardReportId;
+    const input = { params: { id: nodeId }, query: {}, body: { session, items } };
+    this.#send({
+      type: 'send',
+      address: this.#target ?? address,
+      id,
+      text: JSON.stringify({ id, call: 'reportNode', input }),
+      timeoutMs: CALL_TIMEOUT_MS,
+      stream: false,
     });
   }
 
@@ -653,6 +693,7 @@ export class ManagerConnections {
     this.#closed = true;
     this.#setHeartbeat(null);
     this.#leases.close();
+    this.#guard?.close();
     this.#probeTimer.cancel();
     this.#relayTimer?.cancel();
     for (const connection of this.#connections.values()) {
@@ -670,5 +711,7 @@ function readRenewed(event: ConnectionEvent): readonly number[] {
   return response?.renewed ?? [];
 }
 
+/** The beginning of a report of the main thread. */
+const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
 /** The beginning of a response: the id of its call and its kind. */
 const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;

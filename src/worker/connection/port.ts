@@ -5,6 +5,7 @@ import type { ResponseOf, RequestInput } from '../../protocol/http.js';
 import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
 import type { RouteName } from '../../protocol/routes.js';
+import type { ReportsBody } from '../../protocol/schemas/workers.js';
 import type { SharedLease } from '../shared/lease.js';
 
 /**
@@ -27,6 +28,12 @@ export interface ConnectionPort extends Transport {
    * are heartbeats, also while the main loop is blocked, until it is released.
    */
   holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease;
+  /**
+   * Called before a prefetched attempt starts. Returns false if the connection has handed it back,
+   * because the main loop was blocked. If this attempt blocks the main loop, the connection reports
+   * the outcomes in `unsent`.
+   */
+  claimPrefetched?(epoch: number, unsent: readonly ReportedItem[]): boolean;
   /** Replaces the token for later connections and certificates. */
   setToken?(token: string): void;
   /** Sets the handler for log requests from managers. It must not reject. */
@@ -51,6 +58,8 @@ export interface ConnectionPort extends Transport {
  * Repeating a call that is merely slow would add to the load that made it slow.
  */
 export const CALL_TIMEOUT_MS = 30_000;
+
+export type ReportedItem = ReportsBody['items'][number];
 
 export interface HeartbeatConfig {
   /** The manager of the session. After a failover, heartbeats go to the new leader at once. */

@@ -113,6 +113,7 @@ function connect(
     managers,
     clock: sharedClock,
     post: (command) => post(state, worker, command),
+    flush: () => flush(state),
     receive: (timeoutMs) => receive(state, worker, timeoutMs),
     onClose: () => {
       state.clients.delete(worker);

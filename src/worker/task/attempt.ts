@@ -15,8 +15,10 @@ import type { SecretMask } from '../executors/mask.js';
 /** What the worker knows of one attempt, from its assignment until its outcome is queued. */
 export interface Attempt {
   readonly assignment: Assignment;
-  /** null while it waits for its lease, its reservation, devices, or an older attempt of the same task. */
+  /** null while it waits for a slot, its lease, its reservation, devices, or an older attempt of the same task. */
   run: RunningAttempt | null;
+  /** How many of the worker's slots it uses. */
+  slots: number;
   reservation: Reservation | null;
   resources: AttemptResources;
   /** An earlier process of the worker has started it, and has given it its resources. */

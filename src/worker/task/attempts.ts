@@ -27,7 +27,9 @@ import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { InstanceAttempt } from '../services/instance.js';
 import type { ReplacementWait } from '../services/replacements.js';
 import type { ResultCache } from './result-cache.js';
-import type { Outbox } from './reports.js';
+import type { Outbox, OutcomeItem } from './reports.js';
+import { PrefetchedAttempts } from './prefetched.js';
+import { HANDED_BACK } from '../../model/prefetch.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
 import { executorFailure, launch, type LaunchOptions, openHistory } from './launch.js';
@@ -51,6 +53,8 @@ export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'rese
   readonly replacements: ReplacementWait;
   /** Called when the worker offers other devices than before. */
   readonly onDevicesChanged: () => void;
+  /** Returns the worker's slots. Missing if it accepts no prefetched tasks. */
+  readonly getSlots?: (() => number) | undefined;
 }
 
 /** To the task's code, a drain is a shutdown. */
@@ -78,6 +82,9 @@ export class Attempts {
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
   readonly resultCache: ResultCache;
+  readonly prefetched: PrefetchedAttempts;
+  /** The slots of all attempts, including those that wait. */
+  #usedSlots = 0;
   readonly #options: AttemptsOptions & LaunchOptions;
   readonly #outbox: Outbox;
   readonly #logs: TaskLogs;
@@ -116,10 +123,24 @@ export class Attempts {
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#devices = options.devices;
+    this.prefetched = new PrefetchedAttempts({
+      clock: options.clock,
+      outbox: options.outbox,
+      getConnection: () => options.resultSource().connection,
+      countFreeSlots: () => (options.getSlots?.() ?? 0) - this.#usedSlots,
+      admit: (attempt) => this.#reserve(attempt),
+      handBack: (attempt) => {
+        // A reservation that becomes ready later must not start it.
+        attempt.reason = 'shutdown';
+        this.#releaseUnstarted(attempt, HANDED_BACK);
+        this.#wakeIfIdle();
+      },
+    });
   }
 
+  /** The number of attempts, without the prefetched ones that wait for a slot. */
   get size(): number {
-    return this.#byEpoch.size;
+    return this.#byEpoch.size - this.prefetched.queued;
   }
 
   /** The longest time that an attempt here may take to stop, plus the wait for replacements. */
@@ -181,6 +202,7 @@ export class Attempts {
     const attempt: Attempt = {
       assignment,
       run: null,
+      slots: assignment.slots ?? 1,
       reservation: null,
       resources: adopted?.resources ?? NO_ATTEMPT_RESOURCES,
       isAdopted: adopted !== null,
@@ -197,12 +219,13 @@ export class Attempts {
       history: null,
     };
     this.#byEpoch.set(assignment.epoch, attempt);
+    this.#usedSlots += attempt.slots;
     const earlier = this.#byTask.get(assignment.taskId);
     if (earlier === undefined) {
       this.#begin(attempt);
       return;
     }
-    if (earlier.next !== null) this.#byEpoch.delete(earlier.next.assignment.epoch);
+    if (earlier.next !== null) this.#remove(earlier.next);
     earlier.next = attempt;
     this.stop(earlier.assignment.epoch, 'superseded');
   }
@@ -239,9 +262,20 @@ export class Attempts {
     this.#wakeIfIdle();
   }
 
-  /** Takes over what may have changed in the assignment of an instance that runs here. */
-  refresh({ epoch, instance }: Assignment): void {
-    const run = this.#byEpoch.get(epoch)?.run;
+  /** Returns a prefetched attempt to the cluster. One that has started runs on. */
+  handBack(epoch: number): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt !== undefined) this.prefetched.handBack(attempt);
+  }
+
+  /** Takes over what may have changed in the assignment of an attempt that runs here. */
+  refresh({ epoch, instance, slots = 1 }: Assignment): void {
+    const attempt = this.#byEpoch.get(epoch);
+    if (attempt === undefined) return;
+    // A leader of an earlier release has not named the slots.
+    this.#usedSlots += slots - attempt.slots;
+    attempt.slots = slots;
+    const { run } = attempt;
     if (run instanceof InstanceAttempt) run.dependsOn = instance?.dependsOn ?? [];
   }
 
@@ -275,6 +309,7 @@ export class Attempts {
     this.#closed = true;
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
+    if (reason === 'shutdown') this.prefetched.handBackAll();
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
     for (const attempt of this.#byEpoch.values())
       if (attempt.assignment.run.type === 'handler')
@@ -333,6 +368,7 @@ export class Attempts {
     state: 'failed' | 'timedOut',
     error: ErrorReport,
   ): void {
+    this.prefetched.handBackAll();
     for (const attempt of this.#byEpoch.values()) {
       if (isAdoptable(attempt)) continue;
       const { assignment, mask, reason, lease } = attempt;
@@ -378,6 +414,10 @@ export class Attempts {
   #begin(attempt: Attempt): void {
     const { assignment } = attempt;
     this.#byTask.set(assignment.taskId, attempt);
+    if (assignment.prefetched) {
+      this.prefetched.add(attempt);
+      return;
+    }
     if (assignment.leaseDuration === undefined) {
       this.#reserve(attempt);
       return;
@@ -407,10 +447,13 @@ export class Attempts {
     }
   }
 
-  #remove({ assignment, lease, history, reservation }: Attempt): void {
+  #remove(attempt: Attempt): void {
+    const { assignment, lease, history, reservation } = attempt;
     reservation?.release();
     history?.close();
+    if (this.#byEpoch.has(assignment.epoch)) this.#usedSlots -= attempt.slots;
     this.#byEpoch.delete(assignment.epoch);
+    this.prefetched.delete(attempt);
     lease?.close();
   }
 
@@ -508,7 +551,8 @@ export class Attempts {
   }
 
   #launch(attempt: Attempt): void {
-    const { taskId, epoch, timeout } = attempt.assignment;
+    const { taskId, epoch, timeout, prefetched } = attempt.assignment;
+    if (prefetched && !this.prefetched.claim(attempt)) return;
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
@@ -597,7 +641,8 @@ export class Attempts {
           error: formatErrorChain(outcome.result),
         });
       const reported = attempt.history?.toReported(outcome) ?? outcome;
-      this.#report(assignment, reported, attempt.lease !== null && leftover !== null);
+      const item = this.#report(assignment, reported, attempt.lease !== null && leftover !== null);
+      if (this.#options.getSlots) this.prefetched.onOutcome(attempt, item, reported.bytes);
     }
     if (next !== null) this.#begin(next);
     if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
@@ -605,7 +650,7 @@ export class Attempts {
   }
 
   /** `holdsLease`: the attempt is exclusive, and its code may still run. */
-  #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): void {
+  #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): OutcomeItem {
     const result = toReportedResult(outcome.result);
     // An instance that never started must not bind its service to this node.
     const isUnused =
@@ -613,18 +658,16 @@ export class Attempts {
       outcome.state === 'released' &&
       (result.exitCode ?? result.signal ?? null) === null;
     const hints = isUnused ? { ...outcome, rejected: true } : outcome;
-    this.#outbox.end(
-      {
-        taskId: assignment.taskId,
-        epoch: assignment.epoch,
-        state: outcome.state,
-        result,
-        ...pickHints(holdsLease ? { lease: 'held' } : hints),
-        ...(outcome.suspend && { suspend: outcome.suspend }),
-      },
-      outcome.bytes,
-      this.#events.prepare(assignment, outcome),
-    );
+    const item: OutcomeItem = {
+      taskId: assignment.taskId,
+      epoch: assignment.epoch,
+      state: outcome.state,
+      result,
+      ...pickHints(holdsLease ? { lease: 'held' } : hints),
+      ...(outcome.suspend && { suspend: outcome.suspend }),
+    };
+    this.#outbox.end(item, outcome.bytes, this.#events.prepare(assignment, outcome));
+    return item;
   }
 
   #wakeIfIdle(): void {

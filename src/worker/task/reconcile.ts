@@ -19,7 +19,11 @@ export interface LocalAttempts {
 }
 
 export interface ReconcilePlan {
-  readonly stop: { readonly epoch: number; readonly reason: StopRequest['reason'] | 'preempted' }[];
+  /** handBack: only if it is a prefetched attempt that has not started. */
+  readonly stop: {
+    readonly epoch: number;
+    readonly reason: StopRequest['reason'] | 'preempted' | 'handBack';
+  }[];
   readonly start: Assignment[];
   /** Stopped before they reached this worker. It only has to report their end. */
   readonly neverStarted: StopRequest[];
@@ -42,8 +46,8 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
       if (!desired.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
   }
   for (const stop of update.stop) {
-    if (local.isKnown(stop.epoch))
-      plan.stop.push({ epoch: stop.epoch, reason: stop.preempted ? 'preempted' : stop.reason });
+    const reason = stop.unlessStarted ? 'handBack' : stop.preempted ? 'preempted' : stop.reason;
+    if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason });
     else if (stop.reason !== 'superseded') plan.neverStarted.push(stop);
   }
   for (const assignment of assignments) {

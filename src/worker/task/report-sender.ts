@@ -82,7 +82,8 @@ export class ReportSender {
       const { nodeId, connection } = this.#options;
       const { generations } = this.#options.volumes;
       const volumes = generations.listUnreported();
-      const body = volumes === undefined ? { session, items } : { session, items, volumes };
+      const runTimes = this.#options.attempts.prefetched.takeRunTimes();
+      const body = { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
       const input = { params: { id: nodeId }, query: {}, body };
       const result = await connection.call(leader, 'reportNode', input, {
         timeoutMs: CALL_TIMEOUT_MS,

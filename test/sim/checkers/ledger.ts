@@ -93,6 +93,8 @@ const NEVER = Number.POSITIVE_INFINITY;
  */
 export class Ledger {
   readonly dates = new DatesChecker();
+  /** The epochs of prefetched attempts. */
+  readonly #prefetched = new Set<number>();
   readonly #cancelledEpochs = new Set<number>();
   readonly accounts = new Map<string, Account>();
   /** For each task that has failed or was cancelled, the log index at which it came back. */
@@ -204,6 +206,7 @@ export class Ledger {
               `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`,
             );
           this.stats.assigned++;
+          if (command.pairs[at]?.prefetched) this.#prefetched.add(epoch);
           this.#checkIsolation(account, pair.nodeId, index);
           account.epoch = epoch;
           account.nodeId = pair.nodeId;
@@ -385,6 +388,9 @@ export class Ledger {
         nodeId: account.nodeId,
       });
       account.revoked = account.exclusive;
+      // Nobody knows whether it had started, so it begins no row of losses.
+      if (this.#prefetched.has(account.epoch) && account.state === 'assigned')
+        account.lostInARow = 0;
       if (state === 'lost') this.stats.losses++;
       const isSuspected = account.lostInARow >= suspectAfter;
       // A released attempt ends the row of losses, but not the quarantine.

@@ -14,6 +14,7 @@ import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
 import { withOptions } from '../../../src/model/spec.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
+import { checkPrefetchPlan } from './prefetch.js';
 import { isBeingStopped, PreemptionChecker } from './preemption.js';
 
 /** How long room may idle for a replica that waits elsewhere, and for a job's new volume. */
@@ -157,6 +158,12 @@ export function watchPasses(
     stats.preemptions += commands.length;
     if (lowestPriorities.has(state)) check(() => checker.checkStops(commands, nowMs, isExact));
     return commands;
+  };
+  const prefetch = scheduler.prefetcher.plan.bind(scheduler.prefetcher);
+  scheduler.prefetcher.plan = (commands, placed, maxPairs, nowMs) => {
+    const pairs = prefetch(commands, placed, maxPairs, nowMs);
+    if (pairs.length > 0) check(() => checkPrefetchPlan(scheduler, pairs, nowMs));
+    return pairs;
   };
   const plan = scheduler.plan.bind(scheduler);
   scheduler.plan = (maxPairs, nowMs = state.nowMs) => {

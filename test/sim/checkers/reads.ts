@@ -154,13 +154,14 @@ export class ReadChecker {
 
 /**
  * Omits dates, because a clock correction changes them without changing the task. The state checker
- * compares the underlying times. The pending reason, too, changes without the task, and `canChange`
- * depends on the caller.
+ * compares the underlying times. The pending reason and `retrying`, too, change without the task, and
+ * `canChange` depends on the caller.
  */
 const getText = (view: TaskView): string =>
   JSON.stringify(view, (name, value) =>
-    DATES.has(name) || name === 'pendingReason' || name === 'canChange' ? undefined : value,
+    DATES.has(name) || ADDED_BY_API.has(name) ? undefined : value,
   );
+const ADDED_BY_API: ReadonlySet<string> = new Set(['pendingReason', 'retrying', 'canChange']);
 const DATES: ReadonlySet<string> = new Set([
   'submittedAt',
   'retriedAt',

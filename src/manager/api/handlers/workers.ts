@@ -200,6 +200,12 @@ export function workerHandlers(options: HandlersOptions) {
           revision,
         };
       }
+      if (body.runTimes !== undefined)
+        leadership.placement.scheduler.prefetcher.record(
+          node,
+          body.runTimes,
+          leadership.time.nowMs(),
+        );
       const written = body.volumes && { volumes: body.volumes.map(toVolumeRef) };
       const { prepared, refused } = body.items.some(usesHistory)
         ? await prepareItems(submitDeps, node, body.items)

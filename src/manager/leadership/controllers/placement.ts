@@ -1,7 +1,7 @@
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
 import { isAtLeast } from '../../shared/disk-space.js';
-import type { Command, CommandBatch } from '../../../model/command.js';
+import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
@@ -23,6 +23,8 @@ export class PlacementController implements Controller {
   readonly #iterateSoon: () => void;
   #isWoken = true;
   #holds = 0;
+  /** Whether the last pass has placed every task that could start. */
+  #isPassComplete = false;
   #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   #unswept: Iterator<NodeEntry> | null = null;
 
@@ -90,9 +92,17 @@ export class PlacementController implements Controller {
     if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const pairs = this.#plan(maxPairs, at);
-    if (pairs.length === 0) return null;
-    this.scheduler.inFlight.complete(state, pairs);
-    return { type: 'assign', pairs };
+    const { inFlight, prefetcher } = this.scheduler;
+    inFlight.complete(state, pairs);
+    // Until a pass is complete, a task that is left may yet find a free slot.
+    const prefetched = this.#isPassComplete
+      ? prefetcher.plan(commands, pairs, maxPairs - pairs.length, at)
+      : [];
+    this.#cutToBudget(prefetched, pairs);
+    inFlight.complete(state, prefetched);
+    this.#context.stats.planned += prefetched.length;
+    if (pairs.length + prefetched.length === 0) return null;
+    return { type: 'assign', pairs: [...pairs, ...prefetched] };
   }
 
   /** Called when a batch that went through `complete` was applied. */
@@ -105,24 +115,35 @@ export class PlacementController implements Controller {
   }
 
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
+    this.#isPassComplete = false;
     if (this.#holds > 0) return [];
     const pairs = this.scheduler.plan(...args);
-    // The assignments have the texts of their tasks. Pairs beyond the budget are planned again.
+    const isCut = this.#cutToBudget(pairs, []);
+    this.#context.stats.planned += pairs.length;
+    this.#isPassComplete = !isCut && !this.scheduler.hasMore;
+    if (!this.#isPassComplete) {
+      this.wake();
+      this.#iterateSoon();
+    }
+    return pairs;
+  }
+
+  /**
+   * The assignments have the texts of their tasks. Removes the pairs that exceed the budget together
+   * with the `earlier` ones of their batch, and returns whether there were any. They are planned again.
+   */
+  #cutToBudget(pairs: AssignedPair[], earlier: readonly AssignedPair[]): boolean {
+    if (pairs.length === 0) return false;
     const weigh = weighPackReads(this.#context.host.state);
     let count = 0;
     let bytes = 0;
+    for (const { taskId } of earlier) bytes += weigh(taskId);
     for (const { taskId } of pairs) {
       if (bytes >= MAX_BATCH_BYTES) break;
       bytes += weigh(taskId);
       count += 1;
     }
-    const isCut = pairs.splice(count).length > 0;
-    this.#context.stats.planned += pairs.length;
-    if (isCut || this.scheduler.hasMore) {
-      this.wake();
-      this.#iterateSoon();
-    }
-    return pairs;
+    return pairs.splice(count).length > 0;
   }
 
   #sweep(state: ClusterState, nowMs: MonotonicTime): void {

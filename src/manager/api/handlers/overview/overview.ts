@@ -1,3 +1,4 @@
+import { countPrefetched } from '../../../../cluster/queries/prefetch.js';
 import { parsePortKind } from '../../../../model/service.js';
 import { countDevices } from '../../../../cluster/state/fit.js';
 import { isDegraded } from '../../../../cluster/state/health.js';
@@ -82,7 +83,7 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     ids: nodes.map(({ id }) => id),
     states: nodes.map(({ state }) => state[0]).join(''),
     tasks: nodes.map(({ assigned }) => assigned.size),
-    utilization: nodes.map(utilizationPercent),
+    utilization: nodes.map((node) => utilizationPercent(node, countPrefetched(node))),
     degraded: nodes.filter(({ failureRates }) => failureRates.some(isDegraded)).map(({ id }) => id),
   };
 }
@@ -90,8 +91,10 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
 /** The highest usage of all resources of a node, in per cent. */
 export function utilizationPercent(
   node: Pick<NodeEntry, 'used' | 'capacity' | 'devices' | 'usedDevices'>,
+  prefetched = 0,
 ): number {
-  const { used, capacity, usedDevices } = node;
+  const { capacity, usedDevices } = node;
+  const used = { ...node.used, slots: node.used.slots - prefetched };
   let largest = 0;
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);

@@ -1,0 +1,28 @@
+/*
+ * The numbers of prefetching that managers and workers share. scheduler/prefetch.ts explains the
+ * whole mechanism, and docs/decisions/scheduling.md#prefetching has the reasons.
+ */
+
+/** The feature that a worker declares if it accepts prefetched tasks. */
+export const PREFETCH_FEATURE = 'prefetch';
+
+/** How many tasks a node may have beyond its slots. */
+export const MAX_PREFETCHED_TASKS = 16;
+
+/** A worker hands back a prefetched task that has not started within this time. */
+export const MAX_PREFETCH_WAIT_MS = 100;
+
+/** The error of an attempt that its worker has handed back. */
+export const HANDED_BACK = 'it was prefetched, and its worker handed it back before it started';
+
+/** How long the recent successes of a handler have occupied a slot of a worker. */
+export interface RunTime {
+  readonly handler: string;
+  readonly ms: number;
+}
+
+/**
+ * waiting: the current attempt was prefetched, and its start has not been reported. lost: that
+ * attempt was lost in this state, so the first of the task's `lostAttempts` does not count.
+ */
+export type PrefetchState = 'waiting' | 'lost';

@@ -1,0 +1,238 @@
+/*
+ * Prefetching. Suppose that a worker with one slot runs mails that take a millisecond each, and a
+ * commit takes four. If the worker got each mail only after it had reported the one before, the slot
+ * would idle most of the time. So the leader assigns it some more mails than it has slots.
+ *
+ * A prefetched task is an ordinary assignment with a mark. It counts in its node's load, so the node
+ * has no free slot until all its prefetched tasks have started. The worker starts them in order as
+ * slots become free, and hands back those that wait too long (worker/task/prefetched.ts).
+ *
+ * The plan follows a complete scheduling pass, so no task that is left has a free slot anywhere. It
+ * considers only the nodes that report a success in this very batch. It takes the next task from the
+ * usual order (order.ts):
+ *
+ *   one of the nodes can prefetch it     it is assigned there
+ *   none can                             every node that could run it gets no more tasks
+ *
+ * - The second rule prevents starvation. No task is prefetched past one that goes before it and could
+ *   use the same slot. So that node's prefetched tasks run out, and an ordinary pass gives the slot
+ *   to whichever task is next. A backlog that only a limit holds back closes its nodes too.
+ * - A node whose handler has become slow reports no success, and so gets nothing more.
+ * - Run times are in the leader's memory only. `assign` checks everything else again.
+ *
+ * Rules: docs/reference/placement-rules.md#prefetching. Reasons: docs/decisions/scheduling.md#prefetching.
+ */
+
+import {
+  acceptsPrefetched,
+  canPrefetchOn,
+  isPrefetchable,
+  lacksOnlySlots,
+} from '../cluster/queries/prefetch.js';
+import type { NodeEntry, NodeLoad, SchedulingClass } from '../cluster/state/entries.js';
+import { addLoad, addUsage, copyLoad } from '../cluster/state/fit.js';
+import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
+import type { AssignedPair, Command } from '../model/command.js';
+import { handlerOf } from '../model/model.js';
+import { addToSum } from '../model/multimap.js';
+import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS, type RunTime } from '../model/prefetch.js';
+import { schedulingQueueOf } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import { type NextTask, TaskOrder } from './order/order.js';
+import type { PassContext } from './pass.js';
+import type { Offers } from './room/offers.js';
+import { listReservedCapacity } from './room/reserved-capacity.js';
+
+/** A node gets as many tasks as it should start in this time, so that few are handed back. */
+const TARGET_WAIT_MS = MAX_PREFETCH_WAIT_MS / 2;
+/** A run time says nothing about a handler after this long. */
+const RUN_TIME_TTL_MS = 1000;
+/** A rate limit that opens later than this does not keep a node from prefetching. */
+const LIMIT_HORIZON_MS = 1000;
+/** A plan costs O(classes x nodes). With more waiting classes than this, nothing is prefetched. */
+const MAX_CLASSES = 256;
+/** One plan considers at most this many nodes. */
+const MAX_NODES = 256;
+
+/** A node during one plan. */
+interface Candidate {
+  readonly node: NodeEntry;
+  /** Includes the batches in flight and this plan. */
+  readonly load: NodeLoad;
+  /** An estimate of how many of its slots run quick tasks. Long tasks may occupy the others. */
+  readonly quickSlots: number;
+}
+
+export class Prefetcher {
+  readonly #context: PassContext;
+  readonly #offers: Offers;
+  /** The quick handlers of each node. */
+  readonly #runTimes = new WeakMap<NodeEntry, Map<string, { ms: number; at: ClusterTime }>>();
+  /** The queues of each node's latest prefetched tasks, oldest first. */
+  readonly #latestQueues = new Map<NodeEntry, string[]>();
+
+  constructor(context: PassContext, offers: Offers) {
+    this.#context = context;
+    this.#offers = offers;
+  }
+
+  /** Called with the run times in a worker's report, before that report is proposed. */
+  record(node: NodeEntry, runTimes: readonly RunTime[], nowMs: ClusterTime): void {
+    const known = this.#runTimes.get(node) ?? new Map();
+    this.#runTimes.set(node, known);
+    for (const [handler, { at }] of known) if (at < nowMs - RUN_TIME_TTL_MS) known.delete(handler);
+    for (const { handler, ms } of runTimes)
+      if (ms > TARGET_WAIT_MS) known.delete(handler);
+      else if (node.capabilities?.handlers.includes(handler)) known.set(handler, { ms, at: nowMs });
+  }
+
+  /**
+   * Chooses the tasks to prefetch with the last batch in flight, which has these commands. Call it
+   * only after a complete pass for that batch, whose assignments `placed` must be in flight too.
+   */
+  plan(
+    commands: readonly Command[],
+    placed: readonly AssignedPair[],
+    maxPairs: number,
+    nowMs: ClusterTime,
+  ): AssignedPair[] {
+    const { state, inFlight, firstWriters } = this.#context;
+    const { active } = state.queues;
+    // First writers and unbound replicas wait for a free slot too, but have no place in the order.
+    if (active.size > MAX_CLASSES || firstWriters.waiting.size > 0 || this.#offers.hasReplicas)
+      return [];
+    const candidates = new Set(this.#findCandidates(commands, placed, nowMs));
+    if (candidates.size === 0) return [];
+    const order = new TaskOrder(state, inFlight, nowMs);
+    order.addFreed();
+    order.addArrivals(inFlight.arrivals());
+    for (const schedulingClass of active) {
+      order.add(schedulingClass);
+      if (!this.#waitsForLimit(schedulingClass, order, nowMs)) continue;
+      for (const each of candidates)
+        if (lacksOnlySlots(each.node, schedulingClass, each.load)) candidates.delete(each);
+    }
+    const pairs: AssignedPair[] = [];
+    while (candidates.size > 0 && pairs.length < maxPairs) {
+      const next = order.peek();
+      if (next === null) break;
+      const chosen = this.#choose(candidates, next, nowMs);
+      if (chosen === null) {
+        order.skipClass();
+        continue;
+      }
+      const { node, load } = chosen;
+      addUsage(load, next.requirements, 1);
+      pairs.push({ taskId: next.task.id, nodeId: node.id, prefetched: true });
+      const queues = this.#latestQueues.get(node) ?? [];
+      if (queues.push(schedulingQueueOf(next.requirements)) > MAX_PREFETCHED_TASKS) queues.shift();
+      this.#latestQueues.set(node, queues);
+      order.take();
+    }
+    return pairs;
+  }
+
+  /**
+   * By queue: how many of its tasks will wait on nodes once the batches in flight are applied. They
+   * use no slot, so they must not cost their queue its share of other nodes. PERF: O(16 x nodes that
+   * have prefetched tasks).
+   */
+  countWaiting(): ReadonlyMap<string, number> {
+    const counts = new Map<string, number>();
+    for (const [node, queues] of this.#latestQueues) {
+      const change = this.#context.inFlight.usedBy(node)?.used.slots ?? 0;
+      const excess = node.used.slots + change - node.capacity.slots;
+      if (excess <= 0) this.#latestQueues.delete(node);
+      else for (const queue of queues.slice(-excess)) addToSum(counts, queue, 1);
+    }
+    return counts;
+  }
+
+  /**
+   * Whether a limit or an order holds tasks of the class back, and may release one at any moment. Each
+   * of them would wait for prefetched tasks, and along their backlog those waits would add up.
+   */
+  #waitsForLimit(
+    { queueEntry, heldByGroup }: SchedulingClass,
+    order: TaskOrder,
+    nowMs: ClusterTime,
+  ): boolean {
+    const { name, active } = queueEntry;
+    return (
+      order.isLimited(name) &&
+      (heldByGroup > 0 || !order.isOpen(name)) &&
+      (active > 0 || nextLimitOpensAt(this.#context.state.queues) <= nowMs + LIMIT_HORIZON_MS)
+    );
+  }
+
+  /**
+   * Returns the first candidate with room for the task, and moves it to the end so that nodes take
+   * turns. Removes the candidates before it that could run the task. Without a result, that is all of them.
+   */
+  #choose(candidates: Set<Candidate>, next: NextTask, nowMs: ClusterTime): Candidate | null {
+    const mayPrefetch = isPrefetchable(this.#context.state, next.task, nowMs);
+    for (const each of candidates) {
+      if (mayPrefetch && this.#hasRoom(each, next, nowMs)) {
+        candidates.delete(each);
+        candidates.add(each);
+        return each;
+      }
+      if (lacksOnlySlots(each.node, next.requirements, each.load)) candidates.delete(each);
+    }
+    return null;
+  }
+
+  #findCandidates(
+    commands: readonly Command[],
+    placed: readonly AssignedPair[],
+    nowMs: ClusterTime,
+  ): Candidate[] {
+    const { state, inFlight, nodes, reservations } = this.#context;
+    const successes = new Map<NodeEntry, number>();
+    for (const command of commands) {
+      if (command.type !== 'report' || successes.size >= MAX_NODES) continue;
+      const node = state.nodes.get(command.nodeId);
+      if (node?.session !== command.session || !this.#runTimes.get(node)?.size) continue;
+      const count = command.items.filter((item) => item.state === 'succeeded').length;
+      if (count > 0) successes.set(node, Math.min(count, node.capacity.slots));
+    }
+    if (successes.size === 0) return [];
+    // A freed slot that has just gone to other work will not take a prefetched task soon.
+    for (const { taskId, nodeId } of placed) {
+      const node = state.nodes.get(nodeId) as NodeEntry;
+      const [count, task] = [successes.get(node), state.tasks.get(taskId)];
+      if (count !== undefined && task && this.#getRunMs(node, handlerOf(task.run), nowMs) === null)
+        successes.set(node, count - 1);
+    }
+    const candidates: Candidate[] = [];
+    for (const [node, quickSlots] of successes) {
+      if (quickSlots <= 0 || nodes.get(node)?.isClosed !== false) continue;
+      const load = copyLoad(node);
+      const change = inFlight.usedBy(node);
+      if (change !== null) addLoad(load, change);
+      if (
+        load.used.slots >= node.capacity.slots &&
+        acceptsPrefetched(state, node) &&
+        listReservedCapacity(node, reservations, nowMs).length === 0
+      )
+        candidates.push({ node, load, quickSlots });
+    }
+    return candidates;
+  }
+
+  #hasRoom({ node, load, quickSlots }: Candidate, next: NextTask, nowMs: ClusterTime): boolean {
+    const runMs = this.#getRunMs(node, handlerOf(next.task.run), nowMs);
+    const position = load.used.slots - node.capacity.slots + 1;
+    return (
+      runMs !== null &&
+      position * runMs <= TARGET_WAIT_MS * quickSlots &&
+      canPrefetchOn(node, next.requirements, load)
+    );
+  }
+
+  /** Returns null unless the handler has recently succeeded quickly on the node. */
+  #getRunMs(node: NodeEntry, handler: string | null, nowMs: ClusterTime): number | null {
+    const known = handler === null ? undefined : this.#runTimes.get(node)?.get(handler);
+    return known !== undefined && known.at >= nowMs - RUN_TIME_TTL_MS ? known.ms : null;
+  }
+}

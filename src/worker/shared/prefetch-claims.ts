@@ -1,0 +1,24 @@
+/**
+ * Decides which of a worker's two threads owns a prefetched attempt: the main thread, which starts
+ * it, or the connection thread, which hands it back while a handler blocks the main thread.
+ *
+ * Prefetched attempts start in the order of their epochs, so one number in shared memory is enough.
+ * Every attempt up to that epoch has an owner. Whoever raises the number owns those in between.
+ */
+export class PrefetchClaims {
+  readonly memory: BigInt64Array;
+
+  constructor(memory: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8))) {
+    this.memory = memory;
+  }
+
+  /** Claims all attempts up to `epoch`. The caller owns those above the epoch that is returned. */
+  claimThrough(epoch: number): number {
+    const wanted = BigInt(epoch);
+    for (;;) {
+      const before = Atomics.load(this.memory, 0);
+      if (before >= wanted || Atomics.compareExchange(this.memory, 0, before, wanted) === before)
+        return Number(before);
+    }
+  }
+}

@@ -1,0 +1,184 @@
+/*
+ * The prefetched attempts of a worker (scheduler/prefetch.ts). Such an attempt is in one of three
+ * phases, and is handed back from the first two if it has not started within MAX_PREFETCH_WAIT_MS:
+ *
+ *   queued      it waits for a slot, behind the prefetched attempts that arrived before it
+ *   admitted    it has a slot, and may still wait for a thread or process
+ *   started     from here on it is an attempt like any other, and its timeout runs
+ *
+ * An attempt that was not prefetched never waits here. The leader assigns one only if the node has a
+ * slot for it beside all its prefetched attempts.
+ */
+import { MAX_PREFETCH_WAIT_MS, type RunTime } from '../../model/prefetch.js';
+import type { MonotonicTime } from '../../model/time.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { ConnectionPort } from '../connection/port.js';
+import type { Attempt } from './attempt.js';
+import type { Outbox, OutcomeItem } from './reports.js';
+
+/** After an attempt has waited in vain, the worker asks for no prefetched tasks for this long. */
+const COOLDOWN_MS = 1000;
+/** The share of a handler's slowest recent run that is still remembered after each success. */
+const DECAY = 0.8;
+/** Longer runs count as this long, so that a handler is quick again after 14 quick successes. */
+const MAX_RUN_MS = 1000;
+/** A larger result is not copied to the connection thread. */
+const MAX_KEPT_BYTES = 16 << 10;
+
+export interface PrefetchedOptions {
+  readonly clock: Clock;
+  readonly outbox: Outbox;
+  readonly getConnection: () => Pick<ConnectionPort, 'claimPrefetched'>;
+  /** The worker's slots, less those of all its attempts. Each queued attempt counts as using one. */
+  readonly countFreeSlots: () => number;
+  readonly admit: (attempt: Attempt) => void;
+  /** Ends an attempt that has not started. It must call `delete`. */
+  readonly handBack: (attempt: Attempt) => void;
+}
+
+export class PrefetchedAttempts {
+  readonly #options: PrefetchedOptions;
+  /** The queued and admitted attempts with the times at which they expire, oldest first. */
+  readonly #unstarted = new Map<Attempt, MonotonicTime>();
+  readonly #queued = new Set<Attempt>();
+  #timer: Timer | null = null;
+  #isAdmissionDue = false;
+  /** The successes since the last report that the connection does not have yet. */
+  #successes: OutcomeItem[] = [];
+  /** The epoch of the last attempt that has put its queue or group on hold. */
+  #holdingEpoch = 0;
+  #cooldownUntil: MonotonicTime = Number.NEGATIVE_INFINITY;
+  /** By handler: the slowest of its recent successes, in milliseconds. */
+  readonly #runMs = new Map<string, number>();
+  /** The handlers that have succeeded since the last report. */
+  readonly #succeeded = new Set<string>();
+
+  constructor(options: PrefetchedOptions) {
+    this.#options = options;
+  }
+
+  /** How many attempts wait for a slot. */
+  get queued(): number {
+    return this.#queued.size;
+  }
+
+  add(attempt: Attempt): void {
+    const { clock, outbox, handBack } = this.#options;
+    // The leader chose this task before it knew of the hold.
+    if (outbox.hasOutcome(this.#holdingEpoch)) {
+      handBack(attempt);
+      return;
+    }
+    this.#unstarted.set(attempt, clock.nowMs() + MAX_PREFETCH_WAIT_MS);
+    this.#queued.add(attempt);
+    this.#timer ??= clock.after(MAX_PREFETCH_WAIT_MS, () => this.#expire());
+    this.#admitSoon();
+  }
+
+  /** Called for every attempt that ends. */
+  delete(attempt: Attempt): void {
+    if (this.#unstarted.size === 0) return;
+    this.#unstarted.delete(attempt);
+    this.#queued.delete(attempt);
+    if (this.#unstarted.size === 0) this.#stopTimer();
+    else this.#admitSoon();
+  }
+
+  /**
+   * Admits attempts in the next iteration of the event loop. Without that pause, handlers that never
+   * wait would run one after the other, and the worker would neither report nor hear of a cancel.
+   */
+  #admitSoon(): void {
+    if (this.#isAdmissionDue || this.#queued.size === 0) return;
+    this.#isAdmissionDue = true;
+    this.#options.clock.soon(() => {
+      this.#isAdmissionDue = false;
+      for (const attempt of this.#queued) {
+        if (this.#options.countFreeSlots() + this.#queued.size < 1) return;
+        this.#queued.delete(attempt);
+        this.#options.admit(attempt);
+      }
+    });
+  }
+
+  /** Called just before an admitted attempt starts. If it returns false, the attempt was handed back. */
+  claim(attempt: Attempt): boolean {
+    const { clock, getConnection, handBack } = this.#options;
+    // The timer is late if a handler has blocked the event loop.
+    const mayStart =
+      clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime) &&
+      (getConnection().claimPrefetched?.(attempt.assignment.epoch, this.#successes.splice(0)) ??
+        true);
+    if (mayStart) {
+      this.#unstarted.delete(attempt);
+      if (this.#unstarted.size === 0) this.#stopTimer();
+    } else {
+      this.#cooldownUntil = clock.nowMs() + COOLDOWN_MS;
+      handBack(attempt);
+    }
+    return mayStart;
+  }
+
+  /** Does nothing if the attempt has started. */
+  handBack(attempt: Attempt): void {
+    if (this.#unstarted.has(attempt)) this.#options.handBack(attempt);
+  }
+
+  handBackAll(): void {
+    for (const attempt of this.#unstarted.keys()) this.#giveUp(attempt);
+  }
+
+  /** Called after the outcome of an attempt that has run was put into the outbox. */
+  onOutcome({ assignment, history, startedAt }: Attempt, item: OutcomeItem, bytes: number): void {
+    if (item.postpone?.queue || item.postpone?.group) {
+      this.#holdingEpoch = item.epoch;
+      this.handBackAll();
+    }
+    if (item.state !== 'succeeded' || assignment.run.type !== 'handler') return;
+    const { name } = assignment.run;
+    const ranMs = Math.min(MAX_RUN_MS, this.#options.clock.nowMs() - startedAt);
+    this.#runMs.set(name, Math.max(ranMs, DECAY * (this.#runMs.get(name) ?? 0)));
+    this.#succeeded.add(name);
+    // The success of an attempt with a history or volumes must not overtake what it has written.
+    if (history === null && assignment.volumes === undefined && bytes <= MAX_KEPT_BYTES)
+      this.#successes.push(item);
+  }
+
+  /** Returns the run times for the report that is being sent, or null if there are none. */
+  takeRunTimes(): RunTime[] | null {
+    this.#successes = [];
+    if (this.#succeeded.size === 0) return null;
+    const isCoolingDown = this.#options.clock.nowMs() < this.#cooldownUntil;
+    const runTimes = Array.from(this.#succeeded, (handler) => ({
+      handler,
+      ms: isCoolingDown ? MAX_RUN_MS : Math.ceil(this.#runMs.get(handler) as number),
+    }));
+    this.#succeeded.clear();
+    return runTimes;
+  }
+
+  /** The claim keeps the connection thread from handing the attempt back a second time. */
+  #giveUp(attempt: Attempt): void {
+    this.#options.getConnection().claimPrefetched?.(attempt.assignment.epoch, []);
+    this.#options.handBack(attempt);
+  }
+
+  #expire(): void {
+    const { clock } = this.#options;
+    const nowMs = clock.nowMs();
+    this.#timer = null;
+    for (const [attempt, expiresAt] of this.#unstarted) {
+      if (expiresAt > nowMs) {
+        this.#timer = clock.after(Math.ceil(expiresAt - nowMs), () => this.#expire());
+        return;
+      }
+      this.#cooldownUntil = nowMs + COOLDOWN_MS;
+      this.#giveUp(attempt);
+    }
+  }
+
+  #stopTimer(): void {
+    this.#timer?.cancel();
+    this.#timer = null;
+  }
+}

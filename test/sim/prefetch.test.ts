@@ -1,0 +1,36 @@
+/** A backlog of quick tasks under the usual faults (checkers/prefetch.ts). */
+import t from '../exact-tap.js';
+import { slow } from '../slow.js';
+import type { ProfileName } from './profiles.js';
+import { runSeed } from './run.js';
+
+t.setTimeout(0);
+
+const PROFILES: readonly ProfileName[] = [
+  'upgrades',
+  'workers',
+  'quiet',
+  'storm',
+  'crashes',
+  'pauses',
+];
+const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
+const SEEDS = Number(process.env['PREFETCH_SEEDS'] ?? 6);
+const EVENTS = ['assigned', 'started', 'handedBack', 'blocked', 'lost'];
+
+slow.test('prefetching keeps its rules, and every promise about tasks', async (t) => {
+  const totals = new Map(EVENTS.map((event) => [event, 0]));
+  const lacksEvent = (): boolean => [...totals.values()].includes(0);
+  for (let seed = FIRST; seed < FIRST + SEEDS + (lacksEvent() ? 24 : 0); seed++) {
+    const profile = PROFILES[seed % PROFILES.length] as ProfileName;
+    const { failure, counts } = await runSeed(seed, {
+      profile,
+      faultsMs: 2000,
+      change: (plan) => ({ ...plan, quickBacklog: true, workers: Math.min(plan.workers, 2) }),
+    });
+    t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);
+    for (const [event, total] of totals)
+      totals.set(event, total + (counts[`prefetch.${event}`] ?? 0));
+  }
+  for (const [event, total] of totals) t.ok(total > 0, `${event}: ${total} prefetched attempts`);
+});

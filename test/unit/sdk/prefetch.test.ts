@@ -1,0 +1,164 @@
+/** Prefetching between the real leader and real workers, in virtual time. */
+import { PostponeError } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+
+/** A worker with one slot. Each task sleeps for `ms`. With `hold`, its first attempt holds its queue. */
+async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true }) {
+  const cluster = await createTestCluster({ handlerWait: 0 });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const started: string[] = [];
+  const work = async (input: unknown, { taskId }: { taskId: string }) => {
+    const { ms, hold } = input as { ms: number; hold?: true };
+    const isFirst = !started.includes(taskId);
+    started.push(taskId);
+    await cluster.sleep(ms);
+    if (hold && isFirst) throw new PostponeError(60_000, { queue: true });
+  };
+  const startWorker = () =>
+    cluster.startWorker({ handlers: { work }, capacity: { slots: 1 }, ...options });
+  const worker = await startWorker();
+  /** Submits t0 to t39, which take 2 ms unless `inputs` says otherwise, and lets the first three finish. */
+  const submitBacklog = async (inputs: Record<number, object> = {}, taskOptions: object = {}) => {
+    await client.queues.pause('work');
+    for (let n = 0; n < 40; n++)
+      await client.submit('work', inputs[n] ?? { ms: 2 }, { id: `t${n}`, ...taskOptions });
+    await client.queues.resume('work');
+    await cluster.advance(7);
+  };
+  const countPrefetched = async () => (await client.nodes.get(worker.nodeId)).prefetched ?? 0;
+  return { cluster, client, worker, started, startWorker, submitBacklog, countPrefetched };
+}
+
+const IDS = Array.from({ length: 40 }, (_, n) => `t${n}`);
+
+t.test(
+  'a worker with a quick handler holds 16 tasks, and runs them one by one in order',
+  async (t) => {
+    const { cluster, worker, started, submitBacklog, countPrefetched } = await open(t);
+    await submitBacklog();
+    t.same([await countPrefetched(), worker.stats.running, started.length], [16, 1, 4]);
+    await cluster.advance('1s');
+    t.same(started, IDS);
+  },
+);
+
+t.test('a test cluster prefetches only on request', async (t) => {
+  const { submitBacklog, countPrefetched } = await open(t, {});
+  await submitBacklog();
+  t.equal(await countPrefetched(), 0);
+});
+
+t.test('a slower handler gets fewer tasks, and a slow one gets none', async (t) => {
+  for (const [ms, expected] of [
+    [10, 5],
+    [50, 1],
+    [51, 0],
+  ] as const) {
+    const { cluster, submitBacklog, countPrefetched } = await open(t);
+    await submitBacklog(Object.fromEntries(IDS.map((_, n) => [n, { ms }])));
+    await cluster.advance(3 * ms);
+    t.equal(await countPrefetched(), expected, `${ms} ms`);
+  }
+});
+
+t.test(
+  'tasks behind a slow one return after 100 ms, and their timeouts have not begun',
+  async (t) => {
+    const { cluster, client, startWorker, submitBacklog, countPrefetched } = await open(t);
+    await submitBacklog({ 3: { ms: 60_000 } }, { timeout: '2m' });
+    await cluster.advance(100);
+    t.equal(await countPrefetched(), 0);
+    await startWorker();
+    await cluster.advance('1s');
+    t.match(await client.getTask('t4'), {
+      state: 'succeeded',
+      attempt: 1,
+      attempts: [
+        { outcome: 'released', startedAt: null, reason: /handed it back/ },
+        { outcome: 'succeeded' },
+      ],
+    });
+  },
+);
+
+t.test('the wait for a slot does not count towards a timeout', async (t) => {
+  const { cluster, client, submitBacklog } = await open(t);
+  await submitBacklog({}, { timeout: 10 });
+  await cluster.advance('1s');
+  t.match(await client.getTask('t30'), { attempts: [{ outcome: 'succeeded' }] });
+});
+
+t.test('no task is prefetched past one that is more urgent and needs a free slot', async (t) => {
+  const { cluster, client, started, submitBacklog } = await open(t);
+  await submitBacklog();
+  await client.submit(
+    'work',
+    { ms: 2 },
+    { id: 'urgent', queue: 'other', priority: 1, maxAttempts: 1 },
+  );
+  await cluster.advance('1s');
+  t.equal(started.indexOf('urgent'), 4 + 16);
+});
+
+t.test('a backlog under a concurrency limit is as fast as without prefetching', async (t) => {
+  const pending: number[] = [];
+  for (const prefetch of [false, true]) {
+    const cluster = await createTestCluster({ handlerWait: 0 });
+    t.teardown(() => cluster.close());
+    const { client } = cluster;
+    await client.queues.upsert('limited', { concurrency: 1 });
+    for (let n = 0; n < 60; n++) await client.submit(n < 20 ? 'limited' : 'quick', null);
+    const handlers = { limited: () => cluster.sleep(5), quick: () => cluster.sleep(2) };
+    await cluster.startWorker({ handlers, capacity: { slots: 2 }, prefetch });
+    await cluster.advance(52);
+    pending.push((await client.queues.get('limited')).counts.pending);
+  }
+  t.same(pending, [9, 9], 'the tasks that are still pending');
+});
+
+t.test('tasks that wait on one node do not cost their queue its share of another', async (t) => {
+  const { cluster, client, submitBacklog } = await open(t);
+  let running = 0;
+  const handlers = {
+    work: () => cluster.sleep(2),
+    async report() {
+      running++;
+      await cluster.sleep('1m');
+    },
+  };
+  await submitBacklog();
+  for (let n = 0; n < 10; n++) await client.submit('report', null);
+  await cluster.startWorker({ handlers, capacity: { slots: 5 }, prefetch: true });
+  await cluster.advance(1);
+  t.equal(running, 3, 'each queue has three of the six slots');
+});
+
+t.test('no prefetched task starts after its worker has heard of a reason against it', async (t) => {
+  type Opened = Awaited<ReturnType<typeof open>>;
+  const reasons: Record<string, (opened: Opened) => Promise<unknown>> = {
+    'a pause of the queue': ({ client }) => client.queues.pause('work'),
+    'a drain': ({ client, worker }) => client.nodes.drain(worker.nodeId),
+    'a pause of the worker': ({ worker }) => worker.pause(),
+    'a close': async ({ worker }) => void worker.close({ timeout: '1s' }),
+  };
+  for (const [name, cause] of Object.entries(reasons)) {
+    const opened = await open(t);
+    await opened.submitBacklog();
+    await cause(opened);
+    await opened.cluster.advance('1s');
+    t.same(opened.started, IDS.slice(0, 4), name);
+    t.match(await opened.client.getTask('t3'), { attempts: [{ outcome: 'succeeded' }] });
+    t.match(await opened.client.getTask('t4'), { state: 'pending', attempt: 0 });
+  }
+});
+
+t.test('a cancelled task does not start, and nothing starts after a hold', async (t) => {
+  const { cluster, client, started, submitBacklog } = await open(t);
+  await submitBacklog({ 6: { ms: 2, hold: true } });
+  await client.cancel('t5');
+  await cluster.advance('1s');
+  t.same(started, ['t0', 't1', 't2', 't3', 't4', 't6']);
+  t.match(await client.getTask('t5'), { state: 'cancelled' });
+});

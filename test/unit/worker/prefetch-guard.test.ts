@@ -1,0 +1,45 @@
+/** What the connection thread does for a main thread that is blocked. */
+import { PrefetchGuard } from '../../../src/worker/connection/prefetch-guard.js';
+import { PrefetchClaims } from '../../../src/worker/shared/prefetch-claims.js';
+import t from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+
+function open() {
+  const clock = new ManualClock();
+  const claims = new PrefetchClaims();
+  const reported: string[] = [];
+  const guard = new PrefetchGuard(clock, new PrefetchClaims(claims.memory), (items) =>
+    reported.push(...items.map(({ epoch, state }) => `${epoch} ${state}`)),
+  );
+  const receive = (...epochs: number[]) => {
+    const start = epochs.map((epoch) => ({ taskId: `t${epoch}`, epoch, prefetched: true }));
+    guard.onUpdate(JSON.stringify({ id: 1, update: { type: 'change', start } }));
+  };
+  return { clock, claims, guard, reported, receive };
+}
+
+t.test(
+  'it hands back only what is overdue and unclaimed, and that can then not start',
+  async (t) => {
+    const { clock, claims, reported, receive } = open();
+    receive(1, 2, 3);
+    t.equal(claims.claimThrough(1), 0);
+    await clock.advance(100);
+    receive(4);
+    t.same(reported, []);
+    await clock.advance(20);
+    t.same(reported, ['2 released', '3 released']);
+    t.same([claims.claimThrough(2) < 2, claims.claimThrough(4) < 4], [false, true]);
+    await clock.advance(1000);
+    t.equal(reported.length, 2);
+  },
+);
+
+t.test('it reports only the results that the main thread has not sent', async (t) => {
+  const { clock, guard, reported } = open();
+  guard.keep([{ taskId: 'a', epoch: 1, state: 'succeeded' }]);
+  guard.onReport();
+  guard.keep([{ taskId: 'b', epoch: 2, state: 'succeeded' }]);
+  await clock.advance(1000);
+  t.same(reported, ['2 succeeded']);
+});

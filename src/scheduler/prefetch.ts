@@ -17,6 +17,9 @@
  * - The second rule prevents starvation. No task is prefetched past one that goes before it and could
  *   use the same slot. So that node's prefetched tasks run out, and an ordinary pass gives the slot
  *   to whichever task is next. A backlog that only a limit holds back closes its nodes too.
+ *   So does one that waits for a device, for memory or for a handler's own concurrency.
+ * - No task is prefetched while a less urgent one is due. Another node would take that one as soon
+ *   as it had a free slot, and then have no slot for the urgent task if it were handed back.
  * - A node whose handler has become slow reports no success, and so gets nothing more.
  * - Run times are in the leader's memory only. `assign` checks everything else again.
  *
@@ -29,8 +32,14 @@ import {
   isPrefetchable,
   lacksOnlySlots,
 } from '../cluster/queries/prefetch.js';
-import type { NodeEntry, NodeLoad, SchedulingClass } from '../cluster/state/entries.js';
-import { addLoad, addUsage, copyLoad } from '../cluster/state/fit.js';
+import type {
+  NodeEntry,
+  NodeLoad,
+  QueueEntry,
+  Requirements,
+  SchedulingClass,
+} from '../cluster/state/entries.js';
+import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/fit.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { AssignedPair, Command } from '../model/command.js';
 import { handlerOf } from '../model/model.js';
@@ -38,6 +47,7 @@ import { addToSum } from '../model/multimap.js';
 import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS, type RunTime } from '../model/prefetch.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
+import { groupByRequirements, type WaitingTask } from './in-flight/new-tasks.js';
 import { type NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass.js';
 import type { Offers } from './room/offers.js';
@@ -53,6 +63,8 @@ const LIMIT_HORIZON_MS = 1000;
 const MAX_CLASSES = 256;
 /** One plan considers at most this many nodes. */
 const MAX_NODES = 256;
+/** To find the lowest priority, a plan reads at most this many groups and grouped tasks of a queue. */
+const MAX_PRIORITY_READS = 256;
 
 /** A node during one plan. */
 interface Candidate {
@@ -105,17 +117,19 @@ export class Prefetcher {
     if (candidates.size === 0) return [];
     const order = new TaskOrder(state, inFlight, nowMs);
     order.addFreed();
-    order.addArrivals(inFlight.arrivals());
+    const arrivals = inFlight.arrivals();
+    order.addArrivals(arrivals);
+    for (const { requirements } of groupByRequirements(arrivals))
+      dropAwaited(candidates, requirements, false);
     for (const schedulingClass of active) {
       order.add(schedulingClass);
-      if (!this.#waitsForLimit(schedulingClass, order, nowMs)) continue;
-      for (const each of candidates)
-        if (lacksOnlySlots(each.node, schedulingClass, each.load)) candidates.delete(each);
+      dropAwaited(candidates, schedulingClass, this.#waitsForLimit(schedulingClass, order, nowMs));
     }
+    const lowestPriority = findLowestPriority(active, arrivals);
     const pairs: AssignedPair[] = [];
     while (candidates.size > 0 && pairs.length < maxPairs) {
       const next = order.peek();
-      if (next === null) break;
+      if (next === null || next.task.options.priority > lowestPriority) break;
       const chosen = this.#choose(candidates, next, nowMs);
       if (chosen === null) {
         order.skipClass();
@@ -235,4 +249,43 @@ export class Prefetcher {
     const known = handler === null ? undefined : this.#runTimes.get(node)?.get(handler);
     return known !== undefined && known.at >= nowMs - RUN_TIME_TTL_MS ? known.ms : null;
   }
+}
+
+/**
+ * Removes the nodes on which these tasks wait for more than a slot: for a limit, or for something
+ * that a running task holds there. When that wait ends, prefetched tasks would be in their way.
+ */
+function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLimit: boolean): void {
+  for (const each of candidates)
+    if (
+      canEverFit(each.node, task) &&
+      (waitsForLimit || !lacksOnlySlots(each.node, task, each.load))
+    )
+      candidates.delete(each);
+}
+
+/** The lowest priority among the due tasks, of which those in groups are only sampled. */
+function findLowestPriority(
+  classes: Iterable<SchedulingClass>,
+  arrivals: readonly WaitingTask[],
+): number {
+  let lowest = Number.POSITIVE_INFINITY;
+  for (const { options } of arrivals) lowest = Math.min(lowest, options.priority);
+  const queues = new Set<QueueEntry>();
+  for (const { priorityQueues, queueEntry } of classes) {
+    queues.add(queueEntry);
+    const last = priorityQueues.at(-1);
+    if (last !== undefined && (last.first !== null || last.requeued.items.length > 0))
+      lowest = Math.min(lowest, last.priority);
+  }
+  for (const { groups } of queues) {
+    let reads = MAX_PRIORITY_READS;
+    for (const { lanes } of groups.values()) {
+      if (--reads <= 0) break;
+      for (const { due } of lanes.values())
+        for (let n = due.items.length - 1; n >= 0 && reads > 0; n--, reads--)
+          lowest = Math.min(lowest, (due.items[n] as WaitingTask).options.priority);
+    }
+  }
+  return lowest;
 }

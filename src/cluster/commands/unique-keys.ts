@@ -41,9 +41,11 @@ import {
   type FullSpec,
   type TaskSpec,
 } from '../../model/model.js';
+import { HANDED_BACK } from '../../model/prefetch.js';
 import { findOutOfScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { changeTask, findEnded } from '../state/change-task.js';
@@ -165,7 +167,7 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
   }
   const now = context.submitted.at;
   // A task that has begun to run has ended the wait of those before it.
-  const waiting = rival?.task?.status.attempts.length === 0 ? rival.task : null;
+  const waiting = rival?.task && hasOnlyWaited(context, rival.task) ? rival.task : null;
   const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
   const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
   const original = { priority: spec.options.priority, runAt, delay };
@@ -175,6 +177,13 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
     status: { ...carried?.status, debouncedSince, original },
   });
 }
+
+/** Whether the task has had no attempt, apart from a prefetched one that was handed back. */
+const hasOnlyWaited = ({ state }: ApplyContext, { status }: TaskEntry): boolean =>
+  status.attempts.every(
+    ({ outcome, reason }) =>
+      outcome === 'released' && reason === HANDED_BACK && hasRule(state, 'prefetching'),
+  );
 
 export function replace(context: ApplyContext, task: TaskEntry, replacedBy: TaskId): void {
   if (!task.status.cancelRequested && task.status.closing === null)

@@ -6,6 +6,8 @@
  *   admitted    it has a slot, and may still wait for a thread or process
  *   started     from here on it is an attempt like any other, and its timeout runs
  *
+ * When one attempt has waited too long, all are handed back, or a later one would overtake it.
+ *
  * An attempt that was not prefetched never waits here. The leader assigns one only if the node has a
  * slot for it beside all its prefetched attempts.
  */
@@ -45,7 +47,10 @@ export class PrefetchedAttempts {
   #isAdmissionDue = false;
   /** The successes since the last report that the connection does not have yet. */
   #successes: OutcomeItem[] = [];
-  /** The epoch of the last attempt that has put its queue or group on hold. */
+  /**
+   * The epoch of the last attempt that has put its queue or group on hold, or has waited in vain. New
+   * attempts are refused until the cluster has acknowledged its outcome.
+   */
   #holdingEpoch = 0;
   #cooldownUntil: MonotonicTime = Number.NEGATIVE_INFINITY;
   /** By handler: the slowest of its recent successes, in milliseconds. */
@@ -64,7 +69,7 @@ export class PrefetchedAttempts {
 
   add(attempt: Attempt): void {
     const { clock, outbox, handBack } = this.#options;
-    // The leader chose this task before it knew of the hold.
+    // The leader chose this task before it knew of the hold, or of the tasks that were handed back.
     if (outbox.hasOutcome(this.#holdingEpoch)) {
       handBack(attempt);
       return;
@@ -103,7 +108,7 @@ export class PrefetchedAttempts {
 
   /** Called just before an admitted attempt starts. If it returns false, the attempt was handed back. */
   claim(attempt: Attempt): boolean {
-    const { clock, getConnection, handBack } = this.#options;
+    const { clock, getConnection } = this.#options;
     // The timer is late if a handler has blocked the event loop.
     const mayStart =
       clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime) &&
@@ -112,10 +117,7 @@ export class PrefetchedAttempts {
     if (mayStart) {
       this.#unstarted.delete(attempt);
       if (this.#unstarted.size === 0) this.#stopTimer();
-    } else {
-      this.#cooldownUntil = clock.nowMs() + COOLDOWN_MS;
-      handBack(attempt);
-    }
+    } else this.#retreat(attempt);
     return mayStart;
   }
 
@@ -167,14 +169,18 @@ export class PrefetchedAttempts {
     const { clock } = this.#options;
     const nowMs = clock.nowMs();
     this.#timer = null;
-    for (const [attempt, expiresAt] of this.#unstarted) {
-      if (expiresAt > nowMs) {
-        this.#timer = clock.after(Math.ceil(expiresAt - nowMs), () => this.#expire());
-        return;
-      }
-      this.#cooldownUntil = nowMs + COOLDOWN_MS;
-      this.#giveUp(attempt);
-    }
+    const [oldest] = this.#unstarted;
+    if (oldest === undefined) return;
+    const [attempt, expiresAt] = oldest;
+    if (expiresAt <= nowMs) this.#retreat(attempt);
+    else this.#timer = clock.after(Math.ceil(expiresAt - nowMs), () => this.#expire());
+  }
+
+  /** Hands back an attempt that has waited in vain, and all that could overtake it. */
+  #retreat({ assignment }: Attempt): void {
+    this.#cooldownUntil = this.#options.clock.nowMs() + COOLDOWN_MS;
+    this.#holdingEpoch = assignment.epoch;
+    this.handBackAll();
   }
 
   #stopTimer(): void {

@@ -1,6 +1,7 @@
 /** What `assign` allows to be prefetched, and what the loss of such a task costs. */
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import { HANDED_BACK } from '../../../src/model/prefetch.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
@@ -156,4 +157,17 @@ t.test('once its start is reported, the loss of a prefetched task counts', async
   t.same(c.place(), { task: 'n' });
   start(c);
   t.equal(c.stateOf('task'), 'failed');
+});
+
+t.test('a hand-back does not restart unique.maxWait', async (t) => {
+  const unique = { key: 'k', ttl: 0, maxWait: 5000, onConflict: 'coalesce' } as const;
+  for (const error of [HANDED_BACK, 'the worker shut down']) {
+    const c = withFullNode();
+    c.submit('a', { unique });
+    const since = c.task('a').status.debouncedSince;
+    t.equal(prefetch(c, 'a'), true);
+    c.wait(100).report('a', 'released', { error });
+    c.submit('b', { unique, delay: 1000 });
+    t.equal(c.task('b').status.debouncedSince === since, error === HANDED_BACK, error);
+  }
 });

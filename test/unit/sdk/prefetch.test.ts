@@ -162,3 +162,38 @@ t.test('a cancelled task does not start, and nothing starts after a hold', async
   t.same(started, ['t0', 't1', 't2', 't3', 't4', 't6']);
   t.match(await client.getTask('t5'), { state: 'cancelled' });
 });
+
+t.test('no task is prefetched while a less urgent one is due', async (t) => {
+  for (const options of [{}, { group: 'g' }, { queue: 'videos' }]) {
+    const { client, submitBacklog, countPrefetched } = await open(t);
+    await client.submit('video', null, { queue: 'work', ...options });
+    await submitBacklog({}, { priority: 10 });
+    t.equal(await countPrefetched(), 0, JSON.stringify(options));
+  }
+});
+
+t.test('a task that arrived later does not overtake those that are handed back', async (t) => {
+  for (let ms = 90; ms <= 102; ms += 3) {
+    const { cluster, started, submitBacklog } = await open(t);
+    await submitBacklog({ 3: { ms } });
+    await cluster.advance('1s');
+    t.same(started, IDS, `behind a task of ${ms} ms`);
+  }
+});
+
+t.test('a node gets nothing while a task waits for what a running task holds there', async (t) => {
+  const cluster = await createTestCluster({ handlerWait: 0 });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const resources = { memoryMiB: 100 };
+  for (let n = 0; n < 3; n++) await client.submit('large', null, { resources });
+  for (let n = 0; n < 40; n++) await client.submit('quick', null);
+  const { nodeId } = await cluster.startWorker({
+    handlers: { large: () => cluster.sleep(50), quick: () => cluster.sleep(2) },
+    capacity: { slots: 2, ...resources },
+    prefetch: true,
+  });
+  await cluster.advance(7);
+  const node = await client.nodes.get(nodeId);
+  t.same([node.used.slots, node.prefetched ?? 0], [2, 0]);
+});

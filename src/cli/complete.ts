@@ -32,7 +32,7 @@ export async function complete(line: string): Promise<string> {
 
 function findCandidates(top: Command, words: readonly string[], current: string): Candidate[] {
   const { command, position, awaited, acceptsOptions } = walk(top, words);
-  if (awaited !== undefined) return valuesOf(awaited, current);
+  if (takesValue(awaited, current)) return valuesOf(awaited, current);
   const help = command.createHelp();
   if (acceptsOptions && current.startsWith('-')) {
     const [, flag, value] = /^(--[^=]+)=(.*)$/s.exec(current) ?? [];
@@ -63,11 +63,12 @@ function walk(top: Command, words: readonly string[]): Cursor {
   for (const word of words) {
     const { command, position, awaited, acceptsOptions } = cursor;
     const child = command.commands.find((each) => [each.name(), ...each.aliases()].includes(word));
-    if (awaited !== undefined) cursor.awaited = undefined;
-    else if (acceptsOptions && word === '--') cursor.acceptsOptions = false;
+    cursor.awaited = undefined;
+    if (takesValue(awaited, word)) continue;
+    if (acceptsOptions && word === '--') cursor.acceptsOptions = false;
     else if (acceptsOptions && word.startsWith('-')) {
       const option = findOption(command, word);
-      if (option?.required === true) cursor.awaited = option;
+      if (option?.required === true || option?.argChoices !== undefined) cursor.awaited = option;
     } else if (position === 0 && child !== undefined) cursor.command = child;
     else {
       // Flags after the first word of a task's command are its own.
@@ -77,6 +78,10 @@ function walk(top: Command, words: readonly string[]): Cursor {
   }
   return cursor;
 }
+
+/** An option whose value is optional, such as `--groups`, does not take a flag as its value. */
+const takesValue = (option: Option | undefined, word: string): boolean =>
+  option !== undefined && (option.required || !word.startsWith('-'));
 
 const findOption = (command: Command, flag: string): Option | undefined =>
   command.options.find(({ long, short }) => flag === long || flag === short);

@@ -35,6 +35,13 @@ const LONG = process.env['LONG'] === '1';
 /** Picks the smallest size that still finds bugs, or the full size before a release. */
 const size = (usual: number, long: number): string => String(LONG ? long : usual);
 
+/**
+ * When all jobs of .ci/run share two cores, the simulations run a third of their seeds, or the run
+ * would not fit into its 45 minutes. The parallel jobs on GitHub and the nightly run have all seeds.
+ */
+const seeds = (usual: number, long: number): string =>
+  size(process.env['FEWER_SEEDS'] === '1' ? Math.ceil(usual / 3) : usual, long);
+
 const MUTANTS: Part = {
   name: 'mutants',
   what: 'known bugs are reintroduced one at a time; a test or checker must detect each',
@@ -93,21 +100,21 @@ const CONTAINERS: readonly Part[] = [
 export const PARTS: readonly Part[] = [
   {
     name: 'sim-short',
-    what: `${size(120, 2000)} short seeds of simulated clusters`,
-    args: ['dist/test/sim/main.js', '--seeds', `1..${size(120, 2000)}`, '--faults-ms', '500'],
+    what: `${seeds(120, 2000)} short seeds of simulated clusters`,
+    args: ['dist/test/sim/main.js', '--seeds', `1..${seeds(120, 2000)}`, '--faults-ms', '500'],
   },
   {
     name: 'sim-long',
-    what: `${size(6, 40)} seeds with longer faults`,
-    args: ['dist/test/sim/main.js', '--seeds', `1..${size(6, 40)}`],
+    what: `${seeds(6, 40)} seeds with longer faults`,
+    args: ['dist/test/sim/main.js', '--seeds', `1..${seeds(6, 40)}`],
   },
   {
     name: 'sim-disks',
-    what: `${size(50, 500)} short seeds in which clusters are founded, disks are lost, copied and put back, and managers come and go`,
+    what: `${seeds(50, 500)} short seeds in which clusters are founded, disks are lost, copied and put back, and managers come and go`,
     args: [
       'dist/test/sim/main.js',
       '--seeds',
-      `1..${size(50, 500)}`,
+      `1..${seeds(50, 500)}`,
       '--profile',
       'disks',
       '--faults-ms',
@@ -116,11 +123,11 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'sim-upgrades',
-    what: `${size(50, 500)} short seeds in which managers switch back and forth between two builds`,
+    what: `${seeds(50, 500)} short seeds in which managers switch back and forth between two builds`,
     args: [
       'dist/test/sim/main.js',
       '--seeds',
-      `1..${size(50, 500)}`,
+      `1..${seeds(50, 500)}`,
       '--profile',
       'upgrades',
       '--faults-ms',
@@ -409,6 +416,12 @@ const make = (name: string, what: string, ...args: string[]): Part => ({
 export const NIGHTLY_PARTS: readonly Part[] = [
   ...PARTS,
   ...TIMED,
+  {
+    name: 'sim-prefetch',
+    what: 'simulated workers prefetch a backlog of quick tasks under each kind of fault',
+    args: [...TEST, '--test-timeout=3600000', 'dist/test/sim/prefetch.test.js'],
+    env: { PREFETCH_SEEDS: size(12, 60) },
+  },
   MUTANTS,
   LARGE_DISKS,
   ...CONTAINERS,

@@ -240,7 +240,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
         for (const step of steps)
           if (typeof step === 'string') shell(path, step);
           else await run(volume, step);
-        // docs/limits.md has this case.
+        // docs/reference/node-rules.md has this case.
         const isUnreadable = ENGINE === 'podman' && uid !== 0 && steps.includes('rm page');
         t.equal(describe(path), isUnreadable ? '. 70:71 750' : expected, name);
       }

@@ -1,23 +1,33 @@
 /*
- * Which task is next. Suppose that 250 videos fill all slots, and then a mail arrives in another
- * queue. By age it would be last. It gets the next free slot, because its queue uses none.
+ * Decides which waiting task the scheduler places next. Suppose that 250 video tasks fill all
+ * slots, and then a mail task arrives in another queue. If tasks were placed by age, the mail would
+ * come last. Instead, the mail gets the next free slot, because its queue is not using any slots.
  *
- * The first difference decides:
- * 1. Instances go before jobs, so that no backlog starves a service.
- * 2. The higher priority, in whichever queue.
- * 3. The queue that uses the fewest slots for its weight. Equal ones take turns.
- * 4. The group of that queue whose turn it is (cluster/state/queues/groups.ts).
- * 5. The older task.
+ * Two tasks are compared by these rules, and the first rule that tells them apart decides:
  *
- * That is a heap of queues, each with a heap of groups, each with a heap of *streams*: the tasks of
- * one class in one group. `take` charges the slots, a turn and a start under the limits, so the
- * order changes as the pass goes on. Skipping charges nothing.
+ * 1. Instances of services go before jobs, so that a backlog of jobs cannot starve a service.
+ * 2. The task with the higher priority goes first, whichever queue it is in.
+ * 3. The queue that uses the fewest slots in proportion to its weight goes first. Queues that are
+ *    equal in this respect take turns.
+ * 4. Within that queue, the group whose turn it is goes first (cluster/state/queues/groups.ts).
+ * 5. Within that group, the older task goes first.
  *
- * - A task that a pause or a limit holds back never appears, whatever its priority.
- * - Batches in flight count as far as in-flight.ts foresees them.
- * - All counters are copies. The state must not change while an order is in use.
+ * To find the next task, we keep a heap of queues. Each queue has a heap of groups, and each group
+ * has a heap of *streams*. A stream holds the tasks of one group that belong to one class, which
+ * means that they have the same requirements.
  *
- * Step 3 is weighted max-min fairness over slots. Rules: docs/guides/queues.md#fairness.
+ * When a task is placed, `take` charges its queue and group for the task's slots, for one turn, and
+ * for one start under their limits. The order therefore changes during a scheduling pass. Skipping
+ * a task charges nothing.
+ *
+ * - A task that is held back by a pause or a limit is never offered, whatever its priority.
+ * - Batches that are proposed but not yet applied count as far as in-flight.ts can predict their
+ *   effects.
+ * - An order works on its own copies of all counters, so the cluster's state must not change while
+ *   the order is in use.
+ *
+ * Rule 3 is known as weighted max-min fairness, applied to slots. docs/guides/queues.md#fairness
+ * explains these rules for users.
  */
 
 import type {

@@ -381,8 +381,8 @@ const manager: readonly Mutant[] = [
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/commands/tasks.ts',
-    '=== null &&\n      canPlace(node, task.schedulingClass)',
-    '=== null',
+    ': canPlace(node, task.schedulingClass));',
+    ': true);',
     unit('when a report is in flight twice'),
   ),
   mutant(

@@ -28,6 +28,8 @@ const NEWS_WEIGHT = 1 / 6;
 const BROAD_SHARE = 0.5;
 /** Below this share the failures are over, and the next one begins a new incident. */
 const HEALTHY_SHARE = 0.1;
+/** So does a failure that follows a success, if nothing has failed for this long. */
+const NEW_INCIDENT_MS = 3_600_000;
 /** After a restart of all managers the first failures are forgotten, and this many tasks stand in. */
 const MIN_RETRYING_WITHOUT_NEWS = 10;
 
@@ -37,22 +39,31 @@ export class FailureTrend {
   since: ClusterTime = 0;
   #failures = 0;
   #hasFailedLast = false;
+  #lastFailedAt: ClusterTime = 0;
   /** The share of failures in the news, as a moving average. */
   #share = 0;
   /** The group of the last success, or null if none was seen. */
   #succeededGroup: string | null = null;
-  /** The group of all first failures since that success. Empty if they have several, or no group. */
+  /** The group of all first failures of this incident. Empty if they have several, or no group. */
   #failedGroup: string | null = null;
 
   add(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
+    const hasRecovered = !this.#hasFailedLast && nowMs - this.#lastFailedAt > NEW_INCIDENT_MS;
     this.#hasFailedLast = outcome !== 'succeeded';
     if (outcome === 'succeeded') {
       this.#succeededGroup = group;
-      this.#failedGroup = null;
       this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
+      // While the share is high, only this field says that the failures are those of one receiver.
+      if (this.#share < BROAD_SHARE) this.#failedGroup = null;
       if (this.#share === 0) this.#failures = 0;
       return;
     }
+    if (hasRecovered) {
+      this.#failures = 0;
+      this.#share = 0;
+      this.#failedGroup = null;
+    }
+    this.#lastFailedAt = nowMs;
     if (this.#failures++ === 0) this.since = nowMs;
     if (outcome === 'failedAgain') return;
     this.#share += (1 - this.#share) * NEWS_WEIGHT;

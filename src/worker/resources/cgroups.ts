@@ -158,7 +158,9 @@ export interface ResourceSample {
 export function toMemoryFigures(usedBytes: number, stat: { readonly [name: string]: number }) {
   const read = (name: string): number => stat[`total_${name}`] ?? stat[name] ?? 0;
   const memoryBytes = Math.max(0, usedBytes - read('inactive_file'));
-  return { memoryBytes, anonymousBytes: Math.max(0, memoryBytes - read('active_file')) };
+  // The kernel's caches of file names and inodes can be freed too.
+  const cachedBytes = read('active_file') + read('slab_reclaimable');
+  return { memoryBytes, anonymousBytes: Math.max(0, memoryBytes - cachedBytes) };
 }
 
 /** Measures a group of the memory controller. Returns null if it cannot be read. */

@@ -9,8 +9,8 @@ const wordsFor = async (line: string): Promise<string[]> =>
 
 t.test('the words depend on what stands before the cursor', async (t) => {
   const cases: Record<string, string[]> = {
-    sta: ['status'],
-    'help sta': ['status'],
+    sta: ['status', 'stats'],
+    'help sta': ['status', 'stats'],
     li: ['list'],
     'nodes ': ['ls', 'show', 'drain', 'undrain', 'remove'],
     'nodes --managers drain --json un': ['undrain'],

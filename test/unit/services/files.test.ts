@@ -1,3 +1,4 @@
+import { packRun, unpackSpec } from '../../../src/cluster/codec/packing.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { nodesOf, ServiceCluster } from './helpers.js';
@@ -42,3 +43,15 @@ for (const run of [{ image: 'db' }, {}])
     await c.join('new', 'a');
     t.same(nodesOf(await c.settle('db')), ['new', 'new']);
   });
+
+t.test('a stored instance still needs a worker that sets permissions', async (t) => {
+  const runs = [
+    { type: 'container', image: 'db' },
+    { type: 'exec', argv: ['db'], env: {}, cwd: null },
+  ] as const;
+  for (const run of runs)
+    for (const stored of [run, { ...run, hasFilePermissions: true as const }]) {
+      const values = JSON.parse(JSON.stringify(['a', packRun(stored), 0]));
+      t.same(unpackSpec(values, 0, () => '').run, stored);
+    }
+});

@@ -55,8 +55,9 @@ export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskI
     );
   };
   if (isBehindHalt(waiter)) return true;
-  const awaited = findAwaited(state, [waiter]);
-  return awaited !== null && [...awaited.ends].some(isBehindHalt);
+  // If the waiter waits for too many tasks to visit, its key keeps blocking the retry.
+  const awaited = findAwaited(state, [waiter])?.ends ?? [];
+  return [...awaited].some(isBehindHalt);
 }
 
 /**

@@ -166,6 +166,23 @@ t.test('a key still blocks the retry if its holder is not behind the halt', asyn
   t.equal(c.accepts(retry('a')).drain(), 'a');
 });
 
+t.test(
+  'a key also blocks a retry that ends no halt, and a key that a finished task keeps',
+  async (t) => {
+    const conflict = { code: 'uniqueConflict', holder: 'b' } as const;
+    const keyed = { ...G, unique: { key: 'k', ttl: 60_000 } };
+    const c = new Halting(submit('x', G), submit('a', { ...G, unique: { key: 'k' } }), cancel('a'));
+    t.equal(c.drain('x'), 'x');
+    c.accepts(submit('b', keyed)).refuses(retry('a'), conflict);
+
+    const kept = new Halting(submit('a', { ...G, unique: { key: 'k' } }));
+    t.equal(kept.drain('a'), 'a');
+    kept.accepts(submit('b', { ...keyed, group: 'other' }));
+    t.equal(kept.drain(), 'b');
+    kept.refuses(retry('a'), conflict);
+  },
+);
+
 t.test('before the upgrade is finished, a key behind the halt blocks the retry', async (t) => {
   const keyed = { ...G, unique: { key: 'k' } };
   const c = new Halting(submit('a', keyed));

@@ -86,8 +86,8 @@ function startLoad(t: Test, dataDirs: readonly string[], run: TaskRequest['run']
           const id = `load-${acknowledged.length}`;
           await client.submit({ id, run, maxAttempts: 10, backoff: { delay: 0 } });
           acknowledged.push(id);
-          // Keeps a short backlog.
-          await client.waitFor(acknowledged.at(-4) ?? id);
+          // Keeps a short backlog. Without a timeout, the wait would last until the old address is back.
+          await client.waitFor(acknowledged.at(-4) ?? id, { timeout: '2s' });
         }
       } catch {
         // The agent is down, or has moved. The same id is submitted again.

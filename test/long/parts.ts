@@ -36,8 +36,8 @@ const LONG = process.env['LONG'] === '1';
 const size = (usual: number, long: number): string => String(LONG ? long : usual);
 
 /**
- * When all jobs of .ci/run share two cores, the simulations run a third of their seeds, or the run
- * would not fit into its 45 minutes. The parallel jobs on GitHub and the nightly run have all seeds.
+ * When the jobs of .ci/run share two cores, the simulations run a third of their seeds to save
+ * time. The parallel jobs on GitHub and the nightly run have all seeds.
  */
 const seeds = (usual: number, long: number): string =>
   size(process.env['FEWER_SEEDS'] === '1' ? Math.ceil(usual / 3) : usual, long);

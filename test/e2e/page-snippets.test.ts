@@ -56,6 +56,8 @@ t.test('every block is in a language that a test checks, or is plain text', asyn
       // python.test.ts and django.test.ts run the Python of their guides.
       ({ language, page }) =>
         !(language === 'python' && /^docs\/guides\/(python|python-client|django).md$/.test(page)) &&
+        // first-deployment.long.ts stores these secrets.
+        !(language === 'ini' && page === 'docs/guides/first-deployment.md') &&
         !['sh', 'ts', 'js', 'json', 'yaml', 'text', ''].includes(language),
     ),
     [],

@@ -15,6 +15,8 @@ const BUGS: readonly (readonly [string, string])[] = [
   ['complete(commands, maxBytes) {', `this.#context.host.state.tasks.get('breaks-placement')`],
 ];
 
+// Code that comes from the cache of a short command would not pass through this hook.
+process.env['NODE_DISABLE_COMPILE_CACHE'] = '1';
 const loader = Module.prototype as unknown as { _compile(text: string, ...rest: unknown[]): void };
 const compile = loader._compile;
 loader._compile = function (text, ...rest) {

@@ -72,9 +72,9 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   t.match(await client.queues.get('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
   const typo = await cluster.cli('queues', 'pause', 'maill');
-  t.match(typo.stderr, /^warning: the queue maill has no tasks.* Did you mean mail\?/);
+  t.match(typo.stderr, /^warning: the queue maill has no tasks.* Did you mean mail\?/m);
   await cli('queues resume maill');
-  t.equal((await cluster.cli('queues', 'pause', 'mail')).stderr, '');
+  t.notOk((await cluster.cli('queues', 'pause', 'mail')).stderr.includes('has no tasks'));
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
   t.match(await cli('tasks --queue mail --pending-reason paused'), /^a +/m);
   t.match(

@@ -193,7 +193,7 @@ export const PARTS: readonly Part[] = [
     name: 'random-calls',
     what: 'random valid calls, after which no restart may show in the state',
     args: [...TEST, '--test-timeout=7200000', RESTARTS_TEST],
-    env: { TAP_TIMEOUT: '0' },
+    env: { TAP_TIMEOUT: '0', SEEDS: process.env['SEEDS'] ?? `1..${seeds(50, 50)}` },
   },
   {
     name: 'scenario-loads',

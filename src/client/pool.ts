@@ -1,4 +1,4 @@
-import { Agent, type ClientRequest } from 'node:http';
+import { Agent, type AgentOptions, type ClientRequest } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
 import { connectToSocket } from '../../system/local-socket.js';
@@ -78,8 +78,14 @@ export class ConnectionPool {
       throw new Error(`${address} must begin with http:// or https://`);
     this.#options = options;
     this.#free = maxConnections ?? Number.POSITIVE_INFINITY;
+    // PERF: without a server name, the agent tests whether the host is an IPv6 address, and compiling
+    // that pattern takes a tenth of a short command's time. `#connect` sets the real name.
+    const shared = { servername: '' } as AgentOptions;
     this.agent = Object.assign(
-      new Agent(maxConnections === null ? {} : { keepAlive: true, timeout: MAX_IDLE_MS }),
+      new Agent({
+        ...shared,
+        ...(maxConnections !== null && { keepAlive: true, timeout: MAX_IDLE_MS }),
+      }),
       {
         createConnection: (_: unknown, done: (error: Error | null, socket?: Socket) => void) => {
           this.#connecting += 1;

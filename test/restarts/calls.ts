@@ -274,6 +274,7 @@ export class Draw {
         delay: this.duration(),
         totalDelay: 1000,
         ...(this.flag() && { postpone: this.one('queue', 'group') }),
+        ...(this.flag() && { isPostponed: true }),
       },
       { kind: 'wait', ...(this.flag() && { delay: this.duration() }) },
       { kind: 'children', children: this.many(3, this.#child) },

@@ -49,8 +49,8 @@ export function countStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
 const MAX_SEARCHED_ENTRIES = 16;
 
 /**
- * Whether a backoff that is about to be appended follows a postponement. Workers do not say so, but
- * a postponed try leaves the step's number of tries as it was.
+ * Whether a backoff that is about to be appended follows a postponement. Workers of 0.6.0 do not say
+ * so, but a postponed try leaves the step's number of tries as it was.
  */
 export function isPostponement(
   context: ApplyContext,

@@ -179,6 +179,7 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
         ...ENTRY_FIELDS,
         delay: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
         postpone: Type.Optional(Type.Enum(['queue', 'group'])),
+        isPostponed: Type.Optional(Type.Boolean()),
         children: Type.Optional(Type.Array(ChildSchema, { maxItems: MAX_CHILDREN })),
       }),
       { maxItems: MAX_WRITE_ENTRIES, description: 'Only the last may be of the kind `children`' },

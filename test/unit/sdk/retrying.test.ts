@@ -184,3 +184,24 @@ t.test(
     t.same(await listIds({ state: 'retrying' }), [], 'a retry by hand starts afresh');
   },
 );
+
+t.test('a postponement is no failure, however many steps have failed beside it', async (t) => {
+  const STEPS = 40;
+  const tried = new Set<number>();
+  const failAndThenPostpone = (index: number): never => {
+    if (tried.has(index)) throw new PostponeError('1h');
+    tried.add(index);
+    throw new Error('once');
+  };
+  const { cluster, client } = await open(t, {
+    calls: (_, { step }) =>
+      Promise.all(
+        Array.from({ length: STEPS }, (_, index) =>
+          step(`call-${index}`, () => failAndThenPostpone(index)),
+        ),
+      ),
+  });
+  await client.submit('calls', null);
+  await cluster.advance('1m');
+  t.match(await client.queues.get('calls'), { retrying: 0, recent: { failedAttempts: STEPS } });
+});

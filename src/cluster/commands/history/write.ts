@@ -127,7 +127,7 @@ function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']
 function storeEntry(
   context: ApplyContext,
   task: TaskEntry,
-  { delay, postpone: held, children, ...entry }: EntryWrite<TaskTemplate>,
+  { delay, postpone: held, isPostponed: isDeclared, children, ...entry }: EntryWrite<TaskTemplate>,
 ): EntryRecord {
   const at = context.state.nowMs;
   const { kind, name, seen = 0 } = entry;
@@ -135,7 +135,8 @@ function storeEntry(
   const end = children
     ? { workflowId: children.id }
     : delay !== undefined && { delay, until: at + delay };
-  const isPostponed = kind === 'backoff' && isPostponement(context, task, entry);
+  const isPostponed =
+    kind === 'backoff' && (isDeclared === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
   const isMarked = isPostponed && hasRule(context.state, 'postponedStepsMarked');
   const record: EntryRecord = { entry, at, ...end, ...(isMarked && { isPostponed }) };

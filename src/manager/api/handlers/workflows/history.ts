@@ -1,5 +1,5 @@
 import { findResumable } from '../../../../cluster/commands/history/write.js';
-import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
 import { taskId } from '../../../../model/ids.js';
 import type { TaskTemplate } from '../../../../model/model.js';
@@ -74,7 +74,7 @@ async function prepareWrite(
   // A repeat is not validated again, because the deadline of a child may have passed since.
   if (history?.epoch === epoch && history.seq >= given.seq)
     return { seq: given.seq, entries: [], values: [] };
-  const write = toStoredWrite(given, hasRule(deps.replica.state, 'pacedRetries'));
+  const write = toStoredWrite(deps.replica.state, given);
   if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
   const index = given.entries.findIndex(({ kind }) => kind === 'children');
   const entry = write.entries[index];
@@ -93,9 +93,11 @@ async function prepareWrite(
 
 /** The write without its children, or null if a value is too large for any history. */
 function toStoredWrite(
+  state: ClusterState,
   { seq, entries, values }: Write,
-  isPaced: boolean,
 ): HistoryWrite<TaskTemplate> | null {
+  const isPaced = hasRule(state, 'pacedRetries');
+  const marksPostponed = hasRule(state, 'postponedStepsMarked');
   let fits = true;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
@@ -105,9 +107,10 @@ function toStoredWrite(
   const write = {
     seq,
     entries: entries.map(
-      ({ children: _, totalDelay, payload, ...entry }): EntryWrite<TaskTemplate> => ({
+      ({ children: _, totalDelay, isPostponed, payload, ...entry }): EntryWrite<TaskTemplate> => ({
         ...entry,
         ...(isPaced && totalDelay !== undefined && { totalDelay }),
+        ...(marksPostponed && isPostponed === true && { isPostponed }),
         ...(payload !== undefined && { payload: toStored(payload) }),
       }),
     ),

@@ -67,6 +67,7 @@ export function describeFailedTry(
     error: summarize(thrown, mask),
     tries: failed.attempt - (isFree ? 1 : 0),
     delay: postpone?.delay ?? computeBackoff(failed),
+    ...(isFree && { isPostponed: true }),
     ...((postpone?.queue || postpone?.group) && { postpone: postpone.queue ? 'queue' : 'group' }),
   };
 }

@@ -46,7 +46,7 @@ function measureAgentMs(build: string, env: NodeJS.ProcessEnv, dataDir: string):
 
 function measureCpuMs(env: NodeJS.ProcessEnv, ...args: string[]): number {
   const script = 'TIMEFORMAT="%U %S"; { time "$@" >/dev/null; } 2>&1';
-  const times = execFileSync('/bin/bash', ['-c', script, 'time', node, ...args], { env });
+  const times = execFileSync('/bin/bash', ['--norc', '-c', script, 'time', node, ...args], { env });
   const [user = 0, system = 0] = times.toString().split(' ').map(Number);
   return 1000 * (user + system);
 }

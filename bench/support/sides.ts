@@ -3,6 +3,7 @@
  * Their order alternates each round, and each window starts on an idle machine.
  */
 import { join } from 'node:path';
+import type { LocalCluster } from '../../test/local-cluster.js';
 import type { ClientLoad } from './client-load.js';
 import { cpuMs } from './cpu-time.js';
 import type { HttpLoad, LoadResult } from './http-load.js';
@@ -26,6 +27,8 @@ export interface BenchCluster {
   readonly addresses: readonly string[];
   /** Absent if the managers require no token. */
   readonly token?: string;
+  /** Starts workers for the load `programs`. Absent if the managers run elsewhere. */
+  readonly local?: LocalCluster;
   pid(id: number): number;
   leader(): Promise<{ readonly address: string }>;
   stop(): Promise<void>;
@@ -99,6 +102,31 @@ function http(
   return { pid, windows: { [name]: run }, end };
 }
 
+/** Programs run on two workers with 16 slots each. The managers' own build starts those workers. */
+function programs(local: LocalCluster | undefined, seconds: number): Load {
+  if (local === undefined) throw new Error('the load programs needs a local cluster');
+  const workers = ['one', 'two'].map((node) => local.startWorker(node, ['--slots', '16']));
+  const count = Math.ceil(seconds * 100);
+  const runAll = (argv: [string, ...string[]]) => async (tag: string) => {
+    await Promise.all(workers.map(({ ready }) => ready));
+    const id = `${tag}-${argv.length}`;
+    const startedAt = performance.now();
+    await local.client.submit({ id, run: { type: 'exec', argv }, array: { from: 1, to: count } });
+    const { state } = await local.client.waitFor(id);
+    if (state !== 'succeeded') throw new Error(`the programs of ${id} are ${state}`);
+    const took = (performance.now() - startedAt) / 1000;
+    return { operations: count, seconds: took, p50Ms: Number.NaN, p99Ms: Number.NaN };
+  };
+  return {
+    pid: workers[0]?.pid as number,
+    windows: {
+      'programs without output': runAll(['/bin/true']),
+      'programs that print 1,000 lines': runAll(['/usr/bin/seq', '1000']),
+    },
+    end: async () => {},
+  };
+}
+
 export const LOADS: {
   readonly [name: string]: (root: string, quorate: BenchCluster, seconds: number) => Load;
 } = {
@@ -140,6 +168,7 @@ export const LOADS: {
     };
     return { pid, windows: { lifecycle: run }, end };
   },
+  programs: (_, quorate, seconds) => programs(quorate.local, seconds),
   pickup: (root, quorate, seconds) => {
     const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'latency-load.js');
     const of = (pattern: PickupLoad['pattern']) => (tag: string) =>

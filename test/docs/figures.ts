@@ -22,6 +22,11 @@ const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>):
   ...rows.map((of) => row(of.figure, of.quorate, of.overBullmq, of.overBase)),
 ];
 
+const tabulateStarts = (release: number, { rows }: Result<'start-node20'>): string[][] => [
+  [`Node.js ${release}`, 'Quorate', 'over `baseline`', 'without the code cache, over `baseline`'],
+  ...rows.map((of) => row(of.figure, of.quorate, of.overBase, of.uncachedOverBase)),
+];
+
 /** The first row is the header. */
 const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[][] } = {
   submit: ({ results }) => [
@@ -58,6 +63,12 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ['', 'this build over the baseline'],
     row('tasks a second, 50 workers', ratios['lifecycle']),
   ],
+  'compare-programs': ({ ratios }) => [
+    ['programs a second', 'this build over the baseline'],
+    ...Object.entries(ratios).map(([name, ratio]) => row(name, ratio)),
+  ],
+  'start-node20': (result) => tabulateStarts(20, result),
+  'start-node24': (result) => tabulateStarts(24, result),
   latency: ({ results }) => [
     ['milliseconds', 'Quorate', 'BullMQ', 'ratio'],
     ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) => [

@@ -29,6 +29,11 @@ interface Results {
     >;
   };
   'compare-lifecycle': { ratios: ByName<Series> };
+  'compare-programs': Results['compare-lifecycle'];
+  'start-node20': {
+    rows: ({ figure: string } & Record<'quorate' | 'overBase' | 'uncachedOverBase', Series>)[];
+  };
+  'start-node24': Results['start-node20'];
   latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
   /** The cells are: without TLS, with it, the peer, and the two ratios. */
   payloads: { results: PayloadRows; oneManager: PayloadRows };

@@ -381,9 +381,9 @@ const manager: readonly Mutant[] = [
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/commands/tasks.ts',
-    ': canPlace(node, task.schedulingClass));',
-    ': true);',
-    unit('when a report is in flight twice'),
+    ': canPlace(node, task.schedulingClass)) &&',
+    ': true) &&',
+    unit('a wrong prediction costs only one rejected pair'),
   ),
   mutant(
     'suspect-beside-others',

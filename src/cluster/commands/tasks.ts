@@ -284,35 +284,46 @@ function sendStop(
   events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: task.id, epoch, reason });
 }
 
-/** Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. */
+/**
+ * Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. If that pair was
+ * an ordinary one, so do the prefetched pairs behind it, because they would overtake its task.
+ */
 export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
   const { state } = context;
   // Tasks that this batch has released get their turns first, as if the batch had ended here.
   if (settleLinkedTasks(state)) context.placeable = true;
   const epochs: Epoch[] = [];
+  let mayPrefetch = true;
   for (const pair of pairs) {
     const task = state.tasks.get(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
     const isPrefetched = pair.prefetched === true && hasRule(state, 'prefetching');
-    const fits =
-      task !== undefined &&
-      node !== undefined &&
-      task.status.state === 'pending' &&
-      findStartBlocker(state, task, state.nowMs) === null &&
-      (isPrefetched
-        ? isPrefetchable(state, task, state.nowMs) &&
-          acceptsPrefetched(state, node) &&
-          canPrefetchOn(node, task.schedulingClass, node)
-        : canPlace(node, task.schedulingClass));
-    const mayStart =
-      fits &&
-      !excludesNode(state, task, node) &&
-      canColocate(state, node, task) &&
-      !isOverdue(task, state.nowMs);
-    epochs.push(mayStart ? assignOne(context, task, node, isPrefetched) : epoch(0));
+    if (task?.status.state !== 'pending') epochs.push(epoch(0));
+    else if (node && (mayPrefetch || !isPrefetched) && canAssign(state, task, node, isPrefetched))
+      epochs.push(assignOne(context, task, node, isPrefetched));
+    else {
+      if (!isPrefetched) mayPrefetch = false;
+      epochs.push(epoch(0));
+    }
   }
   return { code: 'assigned', epochs };
 }
+
+const canAssign = (
+  state: ClusterState,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): boolean =>
+  findStartBlocker(state, task, state.nowMs) === null &&
+  (isPrefetched
+    ? isPrefetchable(state, task, state.nowMs) &&
+      acceptsPrefetched(state, node) &&
+      canPrefetchOn(node, task.schedulingClass, node)
+    : canPlace(node, task.schedulingClass)) &&
+  !excludesNode(state, task, node) &&
+  canColocate(state, node, task) &&
+  !isOverdue(task, state.nowMs);
 
 function assignOne(
   context: ApplyContext,
@@ -493,7 +504,7 @@ export function endAttempt(
       outcome,
       reason: attempt.reason,
     });
-  countAttempt(context, task, attempt);
+  if (!isExcused) countAttempt(context, task, attempt);
   if (task.status.inProgress) keepLog(state, task, attempt, result);
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);

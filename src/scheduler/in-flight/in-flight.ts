@@ -43,7 +43,7 @@ import { TransientMap } from '../../cluster/state/transient-map.js';
 import { scopedKey } from '../../cluster/state/unique-keys.js';
 import { getStopCause } from '../../model/attempts.js';
 import type { Command } from '../../model/command.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
 import type { TaskSpec } from '../../model/model.js';
 import { schedulingQueueOf } from '../../model/queue.js';
@@ -63,6 +63,8 @@ interface BatchEffect {
   readonly queues: QueueChanges;
   /** The tasks that it assigns. */
   readonly tasks: TaskId[];
+  /** The epochs of the attempts whose success it reports first. */
+  readonly succeeded: Epoch[];
   /** The tasks with dependents or a workflow that it ends. */
   ending: ReadonlySet<TaskId>;
   /** The unique keys that its submits take. */
@@ -85,6 +87,7 @@ export class InFlight {
   added = 0;
   readonly #effects: BatchEffect[] = [];
   readonly #tasks = new Set<TaskId>();
+  readonly #succeeded = new Set<Epoch>();
   readonly #used = new TransientMap<NodeEntry, NodeLoad>();
   /** Stands in for the queuedSeq of the last task that a batch in flight submits. */
   #queuedSeq = 0;
@@ -142,6 +145,7 @@ export class InFlight {
       commands,
       queues: new QueueChanges(nowMs),
       tasks: [],
+      succeeded: [],
       ending: NO_IDS,
       keys: new Set(),
       arrivals: [],
@@ -185,8 +189,9 @@ export class InFlight {
   remove(commands: readonly Command[]): void {
     const index = this.#effects.findIndex((effect) => effect.commands === commands);
     if (index < 0) return;
-    const { tasks, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
+    const { tasks, succeeded, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
     for (const id of tasks) this.#tasks.delete(id);
+    for (const epoch of succeeded) this.#succeeded.delete(epoch);
     for (const { node, requirements, sign } of uses)
       this.#use(node, requirements, sign === 1 ? -1 : 1);
   }
@@ -203,7 +208,7 @@ export class InFlight {
       nowMs
     )
       return false;
-    const successes: TaskEntry[] = [];
+    const reported = new Set<TaskEntry>();
     const submits: WaitingTask[] = [];
     /** For each arrival, how many of the batch's starts come before it. */
     const positions: number[] = [];
@@ -211,7 +216,7 @@ export class InFlight {
     let startsAtReport = 0;
     this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
     for (const command of effect.commands) {
-      if (!readCommand(state, command, nowMs, successes)) return false;
+      if (!readCommand(state, command, nowMs, reported)) return false;
       if (command.type === 'assign') starts += command.pairs.length;
       if (command.type === 'report') startsAtReport = starts;
       if (command.type !== 'submit') continue;
@@ -219,6 +224,8 @@ export class InFlight {
       submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
       positions.push(starts);
     }
+    // A worker repeats a success when its report is slow, but the slot becomes free only once.
+    const successes = [...reported].filter(({ status }) => !this.#succeeded.has(status.epoch));
     const ending = state.graph.nodes.size === 0 ? NO_IDS : new Set(successes.map(({ id }) => id));
     const isEnding = (id: TaskId): boolean =>
       ending.has(id) || this.#effects.some((each) => each.ending.has(id));
@@ -236,6 +243,8 @@ export class InFlight {
       this.#use(node, task.schedulingClass, -1);
       effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
       effect.queues.succeed(task);
+      effect.succeeded.push(task.status.epoch);
+      this.#succeeded.add(task.status.epoch);
       this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
     }
     return true;
@@ -286,7 +295,7 @@ function readCommand(
   state: ClusterState,
   command: Command,
   nowMs: ClusterTime,
-  successes: TaskEntry[],
+  successes: Set<TaskEntry>,
 ): boolean {
   if (command.type === 'submit') {
     const { links, delay, runAt } = command.task.own;
@@ -302,7 +311,7 @@ function readCommand(
     if (end !== 'succeeded' || !isJob(task.options) || getStopCause(task) !== null) return false;
     // The success may open the node for tasks that have avoided it.
     if (node.failureRates.some(({ isOutlier }) => isOutlier)) return false;
-    successes.push(task);
+    successes.add(task);
   }
   return true;
 }

@@ -140,6 +140,8 @@ t.test('the loss of a prefetched task is recorded, but does not count', async (t
     lostAttempts: 1,
     attempts: [{ outcome: 'lost', reason: /prefetched, so this loss does not count$/ }],
   });
+  const failedAttempts = c.events.filter(({ type }) => type === 'tried');
+  t.equal(failedAttempts.length, 1, 'only the task that had the slot has a failed attempt');
   t.same(c.place(), { task: 'n' });
   start(c);
   t.match(c.task('task').status, { state: 'pending', backoffUntil: 0, quarantinedUntil: 0 });
@@ -170,4 +172,17 @@ t.test('a hand-back does not restart unique.maxWait', async (t) => {
     c.submit('b', { unique, delay: 1000 });
     t.equal(c.task('b').status.debouncedSince === since, error === HANDED_BACK, error);
   }
+});
+
+t.test('no task is prefetched past one that was planned first, but did not fit', async (t) => {
+  const c = withFullNode();
+  for (const id of ['urgent', 'later']) c.submit(id);
+  c.apply({
+    type: 'assign',
+    pairs: [
+      { taskId: taskId('urgent'), nodeId: nodeId('n') },
+      { taskId: taskId('later'), nodeId: nodeId('n'), prefetched: true },
+    ],
+  });
+  t.same([c.stateOf('urgent'), c.stateOf('later')], ['pending', 'pending']);
 });

@@ -128,27 +128,24 @@ t.test(
   },
 );
 
-t.test(
-  'when a report is in flight twice, its slot is assigned once, and the task planned for the duplicate is placed later',
-  async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3, writeMs: () => 5 });
-    const { leader } = sim;
-    const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
-    for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
-    await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
-    const items = ended(leader, 'a');
-    const first = sim.report(leader, 'n1', session, items);
-    await sim.elapse(1);
-    const second = sim.report(leader, 'n1', session, items);
-    const responses = await sim.wait(Promise.all([first, second]));
-    t.same(
-      responses.map(({ verdicts }) => verdicts),
-      [['accepted'], ['accepted']],
-    );
-    t.equal(getTask(leader, 'b')?.status.state, 'assigned');
-    t.equal(getTask(leader, 'c')?.status.state, 'pending');
-    await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'b')));
-    t.equal(getTask(leader, 'c')?.status.state, 'assigned');
-    sim.checkAll();
-  },
-);
+t.test('when a report is in flight twice, its slot is assigned once', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3, writeMs: () => 5 });
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
+  for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
+  await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
+  const items = ended(leader, 'a');
+  const first = sim.report(leader, 'n1', session, items);
+  await sim.elapse(1);
+  const second = sim.report(leader, 'n1', session, items);
+  const responses = await sim.wait(Promise.all([first, second]));
+  t.same(
+    responses.map(({ verdicts }) => verdicts),
+    [['accepted'], ['accepted']],
+  );
+  t.equal(getTask(leader, 'b')?.status.state, 'assigned');
+  t.equal(getTask(leader, 'c')?.status.state, 'pending');
+  await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'b')));
+  t.equal(getTask(leader, 'c')?.status.state, 'assigned');
+  sim.checkAll();
+});

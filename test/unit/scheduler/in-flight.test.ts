@@ -168,16 +168,16 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
 
 t.test('a wrong prediction costs only one rejected pair', async (t) => {
   const leader = new Leader();
-  leader.apply(
-    register('n', { capacity: { slots: 1 } }),
-    ...['a', 'b', 'c'].map((id) => submit(id)),
-  );
+  leader.apply(register('n', { capacity: { slots: 1 } }), submit('a'));
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-  const text = leader.report('n', [['a', 'succeeded']]);
-  t.same(leader.propose(text), ['b:n']);
-  t.same(leader.propose(text), ['c:n'], 'the planner cannot tell that a report is a duplicate');
-  t.equal(rejected(leader.commit()), 0);
+  const success = leader.report('n', [['a', 'succeeded']]);
+  leader.propose(success);
+  t.same(leader.propose(submit('b')), ['b:n']);
+  // The batch with the success never reaches the log, so the slot does not become free.
+  leader.ahead.remove(leader.flight.shift() as Command[]);
   t.equal(rejected(leader.commit()), 1);
+  t.same(leader.propose(success, submit('c')), ['b:n']);
+  t.equal(rejected(leader.commit()), 0);
   t.same([...leader.state.tasks.values()].map((task) => `${task.id} ${task.status.state}`).sort(), [
     'b assigned',
     'c pending',
@@ -313,7 +313,7 @@ slow.test(
     ] as const;
     fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
     t.ok(pairs > 1000, `${pairs} pairs`);
-    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 400 });
+    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 700 });
     t.ok(wrong > 100, `${wrong} wrong predictions`);
   },
 );
@@ -350,3 +350,21 @@ t.test(
     t.same(plan(leader.state, 100, leader.ahead), [], 'and no pass uses their slots');
   },
 );
+
+t.test('a success that is reported twice frees its slot once', async (t) => {
+  for (const isOneBatch of [false, true]) {
+    const leader = new Leader();
+    leader.apply(
+      register('n', { capacity: { slots: 1 } }),
+      ...['a', 'b', 'c'].map((id) => submit(id)),
+    );
+    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    const success = () => leader.report('n', [['a', 'succeeded']]);
+    const pairs = isOneBatch
+      ? leader.propose(success(), success())
+      : [...leader.propose(success()), ...leader.propose(success())];
+    t.same(pairs, ['b:n']);
+    while (leader.flight.length > 0) t.equal(rejected(leader.commit()), 0);
+    t.ok(leader.empty());
+  }
+});

@@ -16,8 +16,8 @@ const PROFILES: readonly ProfileName[] = [
 ];
 const FIRST = Number(process.env['FIRST_SEED'] ?? 3);
 const SEEDS = Number(process.env['PREFETCH_SEEDS'] ?? 1);
-/** A seed takes about 15 s and seldom loses a worker with prefetched tasks, so only a long run must. */
-const EVENTS = ['assigned', 'started', 'handedBack', 'blocked', ...(SEEDS > 1 ? ['lost'] : [])];
+/** Further seeds run until each of these has happened to a prefetched attempt. */
+const EVENTS = ['assigned', 'started', 'handedBack', 'blocked', 'lost'];
 
 slow.test('prefetching keeps its rules, and every promise about tasks', async (t) => {
   const totals = new Map(EVENTS.map((event) => [event, 0]));

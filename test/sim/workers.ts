@@ -47,6 +47,7 @@ export class SimWorker {
   /** What the current process has heard from the leader, and the runs that use its slots. */
   #heard: Heard = { revision: 0, arrivedAt: new Map(), stopped: new Set() };
   #slotRuns = new Set<object>();
+  #hasLostPrefetched = false;
 
   constructor(world: World, nodeId: string, zone: string, random: SimRandom) {
     this.#world = world;
@@ -207,22 +208,39 @@ export class SimWorker {
   }
 
   /** Shows each assignment update to the checker of prefetching, just before the worker reads it. */
-  #overhear({ clock }: Process, connection: ConnectionPort): ConnectionPort {
+  #overhear(process: Process, connection: ConnectionPort): ConnectionPort {
     const heard = this.#heard;
     const { prefetch } = this.#world.oracle;
     const watch = connection.watch.bind(connection);
+    const onPrefetched = (): void => this.#losePrefetched(process);
     connection.watch = async (...call) => {
       const opened = await watch(...call);
       if (opened.kind !== 'ok') return opened;
       const lines = (async function* () {
         for await (const update of opened.lines) {
-          prefetch.hear(heard, update, clock.nowMs());
+          const before = heard.arrivedAt.size;
+          prefetch.hear(heard, update, process.clock.nowMs());
+          if (heard.arrivedAt.size > before) onPrefetched();
           yield update;
         }
       })();
       return { ...opened, lines };
     };
     return connection;
+  }
+
+  /**
+   * A crash at a random time would seldom hit the few milliseconds in which prefetched tasks wait. So
+   * in seeds with an even number, each worker crashes once, just after it has received such tasks.
+   */
+  #losePrefetched(process: Process): void {
+    const { plan, scheduler } = this.#world;
+    if (!plan.quickBacklog || plan.seed % 2 === 1 || this.#hasLostPrefetched) return;
+    this.#hasLostPrefetched = true;
+    process.at(0, 'crash', () => {
+      scheduler.at(100, null, 'restart', () => this.start());
+      this.crash();
+    });
   }
 
   /** Under a random workload, one of three or more workers is faulty until the world is healed. */

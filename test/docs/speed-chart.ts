@@ -100,6 +100,7 @@ const SECTIONS: readonly Section[] = [
       payloadRow('Tasks with 128 KiB of input', 'tasks/s, 128 KiB'),
       payloadRow('Submit and await, one caller', 'run/s, one caller'),
       lifecycleRow('Small tasks, one worker with one slot', 'one slot, single adds'),
+      lifecycleRow('Backlog, one worker with one slot', 'one slot, a backlog of empty handlers'),
       workflowRow('Workflow: chain of 150 tasks', 'chain'),
     ],
   },

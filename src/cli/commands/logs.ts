@@ -168,7 +168,11 @@ export async function* tail(
     if (skip > 0 || bytes.length < last - 3) break;
   }
   for (const chunk of chunks) {
-    yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
+    // The last chunk is always needed, because it says where the log continues.
+    const isSkipped =
+      skip > 0 && skip >= chunk.bytes.length && chunk.missing === null && chunk.skipped === 0;
+    if (!isSkipped || chunk === chunks.at(-1))
+      yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
     skip = Math.max(0, skip - chunk.bytes.length);
   }
   const last = chunks.at(-1);

@@ -56,8 +56,9 @@ export function command(): Command {
   addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, async (client, name, { after }) => {
-      if (action === 'pause') await warnIfUnknown(client, name);
+      const warning = action === 'pause' ? await checkName(client, name) : null;
       await client.queues[action](name, typeof after === 'string' ? { after } : {});
+      if (warning !== null) printStderr(warning);
       return client.queues.get(name);
     });
   return createListCommand('queues', 'Name a queue to see its details.')
@@ -119,22 +120,20 @@ export function command(): Command {
 }
 
 /** A queue can be paused before its first task, so a name that does not exist is only a warning. */
-async function warnIfUnknown(client: Client, name: string): Promise<void> {
+async function checkName(client: Client, name: string): Promise<string | null> {
   const queues = await client.queues.list();
   // An earlier pause with the same typo has put the name on the list, but without any task.
   const used = queues.filter(({ counts }) => Object.values(counts).some(Boolean));
-  if (used.some((queue) => queue.name === name)) return;
+  if (used.some((queue) => queue.name === name)) return null;
   const others = queues.map((queue) => queue.name).filter((each) => each !== name);
   const { nearest } = await import('../../protocol/nearest.js');
   const meant = nearest(name, others);
-  if (meant === null && others.length < queues.length) return;
+  if (meant === null && others.length < queues.length) return null;
   const advice =
     meant === null
       ? `If that is a typo, undo the pause with quorate queues resume ${name}.`
       : `Did you mean ${meant}? If so, run quorate queues pause ${meant}, and quorate queues resume ${name}.`;
-  printStderr(
-    `warning: the queue ${name} has no tasks, so this pause affects only tasks that are submitted to it later. ${advice}`,
-  );
+  return `warning: the queue ${name} has no tasks, so this pause affects only tasks that are submitted to it later. ${advice}`;
 }
 
 const subcommand = (

@@ -45,7 +45,7 @@ export const command = (): Command =>
           flags,
           tasks,
           formatTasks,
-          id ? `${id} is not running` : 'no such task is running',
+          id ? `${id} is not running` : 'no running task was found',
         );
         if (total > tasks.length)
           printStderr(`the first ${tasks.length} of ${formatCount(total)}; see --limit`);

@@ -21,7 +21,7 @@ export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
 
 const TIME_OF_DAY = /^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/;
 const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(Z|[+-]\d\d:\d\d)?$/i;
-const UNIX_SECONDS = /^\d{9,10}(\.\d+)?$/;
+const UNIX_SECONDS = /^(0|\d{9,10})(\.\d+)?$/;
 
 /**
  * Parses --since: a duration that counts back from the cluster's time, a date as in RFC 3339, seconds
@@ -39,6 +39,8 @@ export function parseSince(text: string): WallTime {
 function toTime(text: string): number {
   if (UNIX_SECONDS.test(text)) return Number(text) * 1000;
   const [, day, time = '00:00', zone = ''] = DATE.exec(text) ?? [];
+  // `Date.parse` would turn 30 February into a day in March.
+  if (day !== undefined && new Date(day).getUTCDate() !== Number(day.slice(-2))) return Number.NaN;
   if (day !== undefined) return Date.parse(`${day}T${time}${zone.toUpperCase()}`);
   const [, hours, minutes, seconds = 0] = TIME_OF_DAY.exec(text) ?? [];
   if (hours === undefined) return clusterNowMs() - parseDurationMs(text);

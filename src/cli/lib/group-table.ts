@@ -11,10 +11,11 @@ const formatRunning = ({ id, since }: GroupView['runningTasks'][number]): string
   `${id} (for ${formatDuration(clusterNowMs() - since)})`;
 
 /** The task that the others wait for, or else the one that has been running for longest. */
-function formatBlocker({ bottleneck, runningTasks }: GroupView): string {
+function formatBlocker({ bottleneck, runningTasks, running: count }: GroupView): string {
   const id = bottleneck?.taskId ?? runningTasks[0]?.id;
   const running = runningTasks.find((task) => task.id === id);
-  return running === undefined ? (id ?? '-') : formatRunning(running);
+  if (running === undefined) return id ?? '-';
+  return formatRunning(running) + (count > 1 ? `, and ${formatCount(count - 1)} more` : '');
 }
 
 export const formatGroups = (groups: readonly GroupView[]): string =>

@@ -156,10 +156,19 @@ const GroupViewSchema = Type.Object({
     Type.Object(
       {
         code: Type.Enum(
-          ['concurrency', 'rateLimit', 'postponed', 'ordered', 'halted', 'queue', 'turn'],
+          [
+            'concurrency',
+            'rateLimit',
+            'postponed',
+            'ordered',
+            'halted',
+            'noSuchNode',
+            'queue',
+            'turn',
+          ],
           {
             description:
-              'queue: a pause or limit of the whole queue. turn: only a node is missing. The others concern this group alone',
+              'queue: a pause or limit of the whole queue. turn: only a free slot is missing. The others concern this group alone',
           },
         ),
         detail: Type.String({

@@ -205,3 +205,14 @@ t.test('a postponement is no failure, however many steps have failed beside it',
   await cluster.advance('1m');
   t.match(await client.queues.get('calls'), { retrying: 0, recent: { failedAttempts: STEPS } });
 });
+
+t.test('a group says when no node can run its tasks', async (t) => {
+  const { cluster, client } = await open(t, { hang: (): Promise<void> => cluster.sleep('1m') }, 1);
+  await client.submit('hang', null, { queue: 'q' });
+  await client.submit('hang', null, { queue: 'q', group: 'waits' });
+  await client.submit('unknown', null, { queue: 'q', group: 'stuck' });
+  await cluster.advance('1s');
+  const { groups } = await client.queues.getGroups('q');
+  const causes = Object.fromEntries(groups.map(({ name, bottleneck }) => [name, bottleneck?.code]));
+  t.match(causes, { stuck: 'noSuchNode', waits: 'turn' });
+});

@@ -14,6 +14,7 @@ import type { Task } from '../../../model/model.js';
 import { getGroupLimits } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { GroupOrder, GroupView } from '../../../protocol/schemas/queues.js';
+import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
 import { formatConcurrency, formatRate } from '../../leadership/queues/bottleneck.js';
 import { requireQueueInScope } from '../access/roles.js';
 import { implement } from '../api.js';
@@ -22,6 +23,8 @@ import type { HandlersOptions } from './options.js';
 
 const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;
+/** Each class costs a scan of the nodes, so a group with more classes is not checked. */
+const MAX_CHECKED_CLASSES = 8;
 /** A ranking looks at about this many due tasks in all, and at two or more of each group. */
 const RANKED_TASKS = 200_000;
 /** After this many groups and tasks, which take about a millisecond, other work runs. */
@@ -137,12 +140,19 @@ function findGroupBottleneck(
   const own = describeOwnLimit(group, nowMs);
   if (own !== null) return own;
   const blocker = findQueueBlocker(state, queue, nowMs);
+  if (blocker === null && lacksNode(state, group))
+    return { code: 'noSuchNode', detail: 'no node can run its tasks' };
   if (blocker === null) return { code: 'turn', detail: 'waiting for its turn on a node' };
   if (blocker.reason === 'paused') return { code: 'queue', detail: 'the queue is paused' };
   if (blocker.limit === 'postponed') return { code: 'queue', detail: 'the queue is postponed' };
   const limit = blocker.limit === 'concurrency' ? 'concurrency' : 'rate';
   return { code: 'queue', detail: `the ${limit} limit of the queue` };
 }
+
+/** Whether no node could ever run any of the group's due tasks. */
+const lacksNode = (state: ClusterState, { lanes }: GroupEntry): boolean =>
+  lanes.size <= MAX_CHECKED_CLASSES &&
+  [...lanes].every(([of, { due }]) => due.items.length === 0 || !scanNodes(state, of));
 
 function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
   const { queue, name, first, active, heldUntil } = group;

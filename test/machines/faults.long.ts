@@ -26,6 +26,11 @@ const PREPARE = '#!/bin/sh\nwhile [ -e /run/hold ]; do sleep 0.1; done\n';
 const STARTS_UNIT = /^\w+: (the recovery key|joining|restarting)/;
 /** Each of these phases is cut off once, on whichever machine it comes first. */
 const OTHER_PHASES = /uploading|settings are valid|creating cluster|^A backup|(?<=: )healthy/;
+/** This systemctl keeps the first run from starting its new cluster, until that run has been killed. */
+const TRAP = '/usr/local/bin/systemctl';
+const TRAP_SCRIPT = `#!/bin/sh
+[ "$1" = enable ] || exec /bin/systemctl "$@"
+rm $0; flock /run/quorate-cluster.lock false`;
 
 const until = (what: string, look: () => boolean | Promise<boolean>) =>
   waitFor(
@@ -114,10 +119,11 @@ await runInBed(async (bed) => {
         if (killed !== undefined || phase === undefined || phases.includes(phase)) return;
         phases.push(phase);
         const index = members.findIndex(({ name }) => ownPhase?.startsWith(name));
-        const hasBegun = async () =>
-          index < 0 ||
-          run.child.exitCode !== null ||
-          (await readProcesses(members))[index] !== before[index];
+        const hasBegun = async (): Promise<boolean> => {
+          if (run.child.exitCode !== null) return true;
+          if (phase === 'creating cluster') return (await a1.tryRun(`test -e ${TRAP}`)).code !== 0;
+          return index < 0 || (await readProcesses(members))[index] !== before[index];
+        };
         killed = until(phase, hasBegun).then(() => run.child.kill('SIGKILL'));
       });
       const result = await run.done;
@@ -175,6 +181,8 @@ await runInBed(async (bed) => {
 
     // The ports are probed after the prepare script, which may be what opens them.
     await refuses(withSpare({ address: '10.0.0.99' }), /spare cannot listen on .* 10.0.0.99/);
+    // Only a3 itself knows the name a3, as a name of 127.0.1.1.
+    await refuses(entries.with(2, { machine: a3, address: 'a3' }), /hosts on a3 maps a3 to a loop/);
     await a3.run(`ip route add prohibit ${a2.address}`);
     await refuses(entries, /a3 cannot connect to a2 at 10.0.0.2:7101/);
     await a3.run(`ip route delete prohibit ${a2.address}`);
@@ -195,6 +203,7 @@ await runInBed(async (bed) => {
   });
 
   await t.test('a creation is killed in each phase', async (t) => {
+    await a1.run(`echo '${TRAP_SCRIPT}' > ${TRAP}; chmod +x ${TRAP}`);
     const phases = await killInEachPhase(t, '--create');
     for (const phase of ['uploading', 'creating cluster', 'a1: the recovery key', 'w1: joining'])
       t.ok(phases.includes(phase), phase);
@@ -291,12 +300,33 @@ await runInBed(async (bed) => {
     t.same(await readProcesses(members), before);
   });
 
+  await t.test('a run that freezes during an upload does not block the next run', async (t) => {
+    const before = await readProcesses(members);
+    const second = file.package;
+    // The archive is larger than the buffers of SSH, so tar will wait for the rest of it.
+    file.package = packBuild(home('third.tgz'), { files: { 'third.txt': '' } });
+    await a1.run(`touch /run/hold
+      printf '${PREPARE}exec /bin/tar "$@"' > /usr/local/bin/tar; chmod +x /usr/local/bin/tar`);
+    const frozen = start();
+    await until('its upload', async () => (await a1.tryRun('pgrep -f local/bin/ta[r]')).code === 0);
+    frozen.child.kill('SIGSTOP');
+    await a1.run('rm /run/hold');
+    for (const machine of members) await machine.run('flock /run/quorate-cluster.lock true');
+    file.package = second;
+    t.match(await apply(), { code: 0 });
+    t.match(await a1.tryRun('pgrep -x tar'), { code: 0 }, 'the upload is still waiting');
+    frozen.child.kill('SIGCONT');
+    t.match(await frozen.done, { code: LOCKED, stderr: containing('has stopped') });
+    t.same(await readProcesses(members), before);
+    await a1.run('rm /usr/local/bin/tar');
+  });
+
   await t.test('no healthy manager is stopped while another is down', async (t) => {
     await a3.kill();
     const before = await readProcesses([a1, a2]);
     change({ backupKeep: 3, backupEvery: '1h', backupTo: '/var/backups/quorate' });
     const result = await apply();
-    t.match(result, { code: 1, stderr: /a3 cannot be reached[\s\S]*restart of a1, a2 must wait/ });
+    t.match(result, { code: 1, stderr: /a3 cannot be reached[\s\S]*changes of a1, a2 must wait/ });
     t.notMatch(result.stderr, /recover/);
     t.same(await readProcesses([a1, a2]), before);
   });

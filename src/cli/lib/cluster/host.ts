@@ -138,11 +138,19 @@ ${ROOT}/prepare </dev/null >${ROOT}/prepare.log 2>&1 8>&- || { tail -n 20 ${ROOT
     ]);
   }
 
-  /** Fills the directory `$part`, and gives it its name only when it is complete. */
+  /**
+   * Fills the directory `$part`, and gives it its name only when it is complete.
+   *
+   * If the user's computer falls asleep during an upload, this script will wait for the rest of its
+   * input until sshd gives up, which can take hours. So the script does not hold `BUSY` while it
+   * reads, and it writes into a directory of its own, which the next upload will remove.
+   */
   async #upload(what: string, target: string, archive: string, fill: string[]): Promise<void> {
-    const script = `part=${ROOT}/upload; rm -rf $part; mkdir -p $part ${RELEASES} ${RUNTIMES}
+    const script = `rm -rf ${ROOT}/upload* || true; mkdir -p ${RELEASES} ${RUNTIMES}
+part=$(mktemp -d ${ROOT}/upload.XXXXXX); chmod 755 $part
+trap 'rm -rf $part; fence' EXIT; flock -u 8
 ${fill.join('\n')}
-sync -f $part; mv -T $part ${target}`;
+sync -f $part; fence; mv -T $part ${target}`;
     await this.#change(what, script, createReadStream(archive));
   }
 
@@ -300,7 +308,8 @@ ${previous === null ? '' : unused}`;
   /** The machine itself checks the lock, because this process may have been frozen for a while. */
   #change(what: string, script: string, input?: Readable): Promise<string> {
     this.assertMayChange();
-    const fence = `exec 8>${BUSY}; flock 8; [ "$(cat ${HOLDER} 2>/dev/null)" = ${quote(this.holder)} ] || exit ${FENCED}`;
+    const fence = `fence() { flock 8; [ "$(cat ${HOLDER} 2>/dev/null)" = ${quote(this.holder)} ] || exit ${FENCED}; }
+exec 8>${BUSY}; fence`;
     return this.#run(what, `${fence}\n${PUT}\n${script}`, input);
   }
 

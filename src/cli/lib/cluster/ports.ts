@@ -2,6 +2,7 @@
  * Checks that the machines can reach each other's ports, before Quorate is installed on them. A
  * firewall or a wrong address would otherwise show up as a machine that never joins.
  */
+import { isIP } from 'node:net';
 import { createInterface } from 'node:readline';
 import type { Reached } from './facts.js';
 import type { Host } from './host.js';
@@ -129,6 +130,12 @@ async function connectFrom(host: Host, connections: Probes['connections']): Prom
     .filter((_, index) => !open.has(index))
     .map(
       ({ from, to, port }) =>
-        `${from.name} cannot connect to ${to.name} at ${formatAddress(to.address, port)}. Check the address, and open TCP port ${port} in the firewalls between the two machines.`,
+        `${from.name} cannot connect to ${to.name} at ${formatAddress(to.address, port)}. Check the address, and open TCP port ${port} in the firewalls between the two machines.${describeHostName(to)}`,
     );
 }
+
+/** Debian and Ubuntu map a machine's own name to 127.0.1.1, where no other machine can reach it. */
+const describeHostName = ({ name, address }: Reached): string =>
+  isIP(address) === 0
+    ? ` If /etc/hosts on ${name} maps ${address} to a loopback address, give the IP address of ${name} instead.`
+    : '';

@@ -8,6 +8,7 @@ import { pipeline } from 'node:stream/promises';
 import { createGunzip, createGzip } from 'node:zlib';
 import tar from 'tar-stream';
 import { invalidConfig } from '../exit.js';
+import { print } from '../output.js';
 import { getCached, hashFile } from './cache.js';
 import { InstallError } from './errors.js';
 import type { Architecture } from './file.js';
@@ -71,6 +72,7 @@ async function downloadNode(
 ): Promise<string> {
   const url = `${baseUrl}/v${version}/node-v${version}-linux-${architecture}.tar.gz`;
   const hash = createHash('sha256');
+  print(`Downloading ${url}`);
   try {
     const { ok, status, body } = await fetch(url, {
       signal: AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS),

@@ -12,6 +12,9 @@ t.test('the first release takes twelve commands, and a later release takes two',
   t.equal(getCommands(/^Each later release/).length, 2);
   t.equal(getCommands(/./).length, 14, 'no other section has commands');
   for (const command of getCommands(/./)) t.notMatch(command, /&|;|\|\||\.sh\b/);
+  // A pipe may carry a value into a secret, but must not chain other commands.
+  for (const command of getCommands(/./).filter((each) => each.includes('|')))
+    t.match(command, /^quorate (tokens create|ca) [^|]*\| quorate secrets set \w+ \w+$/);
 });
 
 t.test('the examples name the packed file of this release', async (t) => {

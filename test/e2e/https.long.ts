@@ -1,6 +1,6 @@
 /** deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and Pebble. */
 import { exec } from 'node:child_process';
-import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { chmodSync, writeFileSync } from 'node:fs';
 import { once } from 'node:events';
 import { request as httpsRequest } from 'node:https';
 import { text } from 'node:stream/consumers';
@@ -13,6 +13,7 @@ import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
 import { CLI, temporary, TestCluster, waitFor } from './cluster.js';
 import { NO_HTTPS, type Pebble, prepareHttps, type Reply, TRAEFIK_WORKER_ARGS } from './https.js';
+import { readCommandLines } from './traefik.js';
 
 t.setTimeout(0);
 
@@ -109,17 +110,6 @@ async function startCluster(
   };
 }
 type Setup = Awaited<ReturnType<typeof startCluster>>;
-
-function readCommandLines(): string {
-  const read = (pid: string): string => {
-    try {
-      return readFileSync(`/proc/${pid}/cmdline`, 'utf8');
-    } catch {
-      return '';
-    }
-  };
-  return readdirSync('/proc').map(read).join('\n');
-}
 
 async function checkSites(t: Test): Promise<void> {
   const setup = await startCluster(t, { managers: 3 }, true);

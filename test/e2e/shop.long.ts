@@ -23,6 +23,7 @@ import { NetworkNode, rerunInOwnNetwork } from '../engine/network-node.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { packageRoot } from '../package-root.js';
 import { CLI, cli, temporary, TestCluster, waitFor } from './cluster.js';
+import { readCommandLines } from './traefik.js';
 
 t.setTimeout(0);
 
@@ -130,6 +131,47 @@ function startCustomers(t: Test, host: string) {
   return { acknowledged, stop, untilServed, requireNoFailure };
 }
 
+/** Anyone who may deploy a service can name a middleware in a route, so none may add the token. */
+async function checkProxyToken(t: Test, { client }: TestCluster, host: string, token: string) {
+  const server = `require('node:http')
+    .createServer((request, response) => response.end(JSON.stringify(request.headers)))
+    .listen(process.env.QUORATE_PORT_HTTP)`;
+  const deploy = async (route: { middlewares?: string[] }): Promise<void> => {
+    await client.services.upsert('spy', {
+      command: [`${ROOT}/bin/node`, '-e', server],
+      ports: ['http'],
+      route: { pathPrefix: '/spy', ...route },
+      healthCheck: { http: '/' },
+      shutdownDelay: '0s',
+      update: { minHealthyTime: '0s' },
+    });
+    await client.services.waitFor('spy');
+  };
+  const untilResponse = (what: string, isDone: (status: number, body: string) => boolean) =>
+    waitFor(what, async () => {
+      await sleep(systemClock, POLL_MS);
+      const response = await fetch(`http://${host}/spy`);
+      const body = await response.text();
+      return isDone(response.status, body) && body;
+    });
+
+  await deploy({});
+  const headers = await untilResponse('the route of the spy', (status) => status === 200);
+  t.notOk(headers.includes(token), "an ordinary route does not get the proxy's token");
+  await deploy({ middlewares: ['token@file'] });
+  // Traefik drops a route whose middleware does not exist.
+  const body = await untilResponse(
+    'Traefik to apply the middleware, or to drop the route',
+    (status, text) => status === 404 || text.includes(token),
+  );
+  t.notOk(body.includes(token), "a route cannot ask for the proxy's token");
+  t.notOk(readCommandLines().includes(token), "no command line shows the proxy's token");
+  await client.services.delete('spy');
+  await waitFor('the spy to be removed', async () =>
+    (await client.services.list()).every(({ id }) => id !== 'spy'),
+  );
+}
+
 async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start();
@@ -140,6 +182,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const { client, local } = cluster;
   const [folder, volumes] = [temporary(t), temporary(t)];
   chmodSync(volumes, 0o755);
+  const secrets = await writeSecrets(t, cluster);
   const common = [
     ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
     ...[
@@ -152,7 +195,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
       '--slots',
       `${SLOTS}`,
     ],
-    ...['--exec-user', 'nobody', '--allow-port', '80', '--secrets', await writeSecrets(t, cluster)],
+    ...['--exec-user', 'nobody', '--allow-port', '80', '--secrets', secrets],
   ];
   const [dbNode, webNode] = [await startNode(), await startNode()];
   const startWorker = (node: NetworkNode): Promise<void> =>
@@ -214,6 +257,8 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   await requireApplied();
   const { acknowledged, stop, untilServed, requireNoFailure } = startCustomers(t, webNode.address);
   await untilServed('after the first start');
+  const proxyToken = readFileSync(join(secrets, 'SHOP_METRICS_TOKEN'), 'utf8').trim();
+  await checkProxyToken(t, cluster, webNode.address, proxyToken);
 
   const jobs = Array.from({ length: BACKLOG }, (_, index) => `job-${index}`);
   for (const id of jobs)

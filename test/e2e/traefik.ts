@@ -1,5 +1,5 @@
 import { spawn, spawnSync } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import { freePort } from '../../src/cli/lib/children.js';
@@ -12,6 +12,18 @@ export const NO_TRAEFIK =
   "NOT CHECKED: conda-forge's package traefik is not installed";
 
 export const TRAEFIK_FILE = join(packageRoot(), 'deploy/traefik/traefik.yaml');
+
+/** The command lines of all processes, which every user of a machine can read. */
+export function readCommandLines(): string {
+  const read = (pid: string): string => {
+    try {
+      return readFileSync(`/proc/${pid}/cmdline`, 'utf8');
+    } catch {
+      return '';
+    }
+  };
+  return readdirSync('/proc').map(read).join('\n');
+}
 
 /** The text of a file that the shipped application gives to Traefik. */
 function readShipped(name: string): string {

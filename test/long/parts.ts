@@ -422,6 +422,12 @@ export const NIGHTLY_PARTS: readonly Part[] = [
     args: [...TEST, '--test-timeout=3600000', 'dist/test/sim/prefetch.test.js'],
     env: { PREFETCH_SEEDS: size(12, 60) },
   },
+  {
+    name: 'week-outage',
+    what: 'in a week of examples/bookshop the payment API is down for five minutes, and quorate status names the failing queue',
+    args: ['dist/test/week/main.js'],
+    env: { SEEDS: '8', OUTAGE_SECONDS: '300', READERS: '2000' },
+  },
   MUTANTS,
   LARGE_DISKS,
   ...CONTAINERS,

@@ -42,6 +42,11 @@ await install();
 console.log(`installed in ${process.uptime().toFixed()} s`);
 for (const seed of seeds)
   if (!runWeek(seed)) {
-    console.log(`To run this week again: make test-long ONLY=week SEEDS=${seed}`);
+    const settings = ['OUTAGE_SECONDS', 'READERS', 'TROUBLES']
+      .filter((name) => process.env[name])
+      .map((name) => ` ${name}='${process.env[name]}'`);
+    console.log(
+      `To run this week again: make test-long ONLY=week SEEDS=${seed}${settings.join('')}`,
+    );
     process.exitCode = 1;
   }

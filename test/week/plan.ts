@@ -28,6 +28,8 @@ export interface Trouble {
 
 /** The newsletter takes most of a week's processor time, so a search through many seeds can shorten it. */
 export const READERS = Number(process.env['READERS'] ?? 20_000);
+/** For how long the payment API is down. The nightly run has one week with five minutes. */
+export const OUTAGE_MS = Number(process.env['OUTAGE_SECONDS'] ?? 10) * 1000;
 const MAX_DELAY_MS = 20_000;
 
 export const isDeploy = (name: TroubleName): boolean => name.endsWith('deploy');

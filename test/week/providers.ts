@@ -40,9 +40,15 @@ export class PaymentApi {
   }
 }
 
+export interface Mail {
+  readonly subject: string;
+  readonly recipient: string;
+}
+
 /** The part of SMTP (RFC 5321) that Django needs. */
 export class MailServer {
-  repeats = 0;
+  /** Has an entry for each copy of a mail after the first copy. */
+  readonly repeats: Mail[] = [];
   readonly #arrivals = new Map<string, Map<string, number>>();
 
   constructor(host: string) {
@@ -74,7 +80,7 @@ export class MailServer {
 
   #store(subject: string, recipient: string): void {
     const arrivals = this.getArrivals(subject);
-    if (arrivals.has(recipient)) this.repeats += 1;
+    if (arrivals.has(recipient)) this.repeats.push({ subject, recipient });
     else arrivals.set(recipient, performance.now());
   }
 }

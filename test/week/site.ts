@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process';
 import { copyFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import type { TaskView } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { waitFor } from '../e2e/cluster.js';
 import {
@@ -18,7 +19,16 @@ import { READERS } from './plan.js';
 import { MailServer, PaymentApi } from './providers.js';
 import { log } from './report.js';
 import { getScript, getScripts } from './readme.js';
-import { type Evidence, isComplete, type Mails, MAX_RECOVERY_MS, type Orders } from './verdict.js';
+import {
+  type Ending,
+  type Evidence,
+  isComplete,
+  type Mails,
+  type MailTask,
+  MAX_RECOVERY_MS,
+  type Orders,
+  type StatusOutput,
+} from './verdict.js';
 import type { Visit } from './visitors.js';
 
 const SERVICES = ['db', 'web', 'mails', 'orders'];
@@ -40,10 +50,30 @@ export function poll<T>(what: string, look: () => Promise<T | false>): Promise<T
   return waitFor(what, lookOnce, () => last, HANG_MS);
 }
 
+/** Works out from its handler and its arguments which mail a task sends. Returns null if it sends none. */
+function toMailTask(
+  { id, run, attempts }: TaskView,
+  emails: ReadonlyMap<string, string>,
+): MailTask | null {
+  // The backup is in the same queue, and is a program.
+  const { name = '', input } = run as { name?: string; input?: { args: string[] } };
+  const [first = '', second = ''] = input?.args ?? [];
+  // The names also show that the site uses its prefix.
+  const mail = {
+    'bookshop:bookshop.tasks.send_confirmation': ['Your order', emails.get(first)],
+    'bookshop:bookshop.tasks.send_receipt': ['Your receipt', emails.get(first)],
+    'bookshop:bookshop.tasks.send_newsletter': [`Newsletter ${first}`, second],
+  }[name];
+  const [subject, recipient] = mail ?? [];
+  return subject && recipient ? { id, subject, recipient, attempts } : null;
+}
+
 export class Site {
   readonly cluster = new Cluster();
   /** The name of the release that should serve. */
   release = '1';
+  /** What `quorate status` has printed during the outage of the payment API. */
+  readonly statuses: StatusOutput[] = [];
   payments!: PaymentApi;
   mailServer!: MailServer;
   #pebble!: Pebble;
@@ -122,6 +152,36 @@ export class Site {
       );
       return (isDone || performance.now() > untilMs) && orders;
     });
+  }
+
+  async recordStatus(): Promise<void> {
+    const startMs = performance.now();
+    const text = await this.run('quorate status').catch(({ message }: Error) => message);
+    this.statuses.push({ startMs, endMs: performance.now(), text });
+  }
+
+  /** Gives the cluster time to come to rest. The verdict names what is left after that time. */
+  async readEnding(isAtRest: (ending: Ending) => boolean): Promise<Ending> {
+    const { client } = this.cluster;
+    const untilMs = performance.now() + MAX_RECOVERY_MS;
+    const readJson = async (command: string) =>
+      JSON.parse(await this.run(`quorate ${command} --json 2> /dev/null || true`));
+    return poll('the status', async () => {
+      const unfinished = await client.listTasks({ state: 'unfinished', kind: 'all' });
+      const ending: Ending = {
+        alerts: (await readJson('status')).alerts,
+        unfinishedTasks: unfinished.flatMap(({ id, kind }) => (kind === 'instance' ? [] : id)),
+        failedJobs: (await client.listTasks({ state: 'failed' })).map(({ id }) => id),
+        verification: (await readJson('verify --wait 1m')).outcome,
+      };
+      return (isAtRest(ending) || performance.now() > untilMs) && ending;
+    });
+  }
+
+  async readMailTasks(visits: readonly Visit[]): Promise<MailTask[]> {
+    const emails = new Map(visits.map(({ id, email }) => [id, email]));
+    const tasks = await this.cluster.client.listTasks({ queue: 'default' });
+    return tasks.flatMap((task) => toMailTask(task, emails) ?? []);
   }
 
   /** Waits until each service has its healthy instances, and no others. */

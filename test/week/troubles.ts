@@ -5,7 +5,7 @@
 import { appendFileSync, cpSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { READERS, type TroubleName } from './plan.js';
+import { OUTAGE_MS, READERS, type TroubleName } from './plan.js';
 import { getScript } from './readme.js';
 import { poll, type Site } from './site.js';
 
@@ -19,7 +19,9 @@ export interface Context {
   operate(script: string, expected?: RegExp): Promise<void>;
 }
 
-const OUTAGE_MS = { failing: 2000, down: 10_000 };
+/** Before it goes down, the payment API still charges for this long, but responds with errors. */
+const FAILING_MS = 2000;
+const STATUS_INTERVAL_MS = 10_000;
 const VICTIMS = ['--node n2', '--node n3', '--handlers order.js', '--handlers quorate.django'];
 
 const toMigration = (operation: string): string => `from django.db import migrations, models
@@ -74,12 +76,14 @@ export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = 
 
   'database restart': ({ operate }) => operate('quorate services restart bookshop.db'),
 
-  async 'payment outage'({ site: { payments } }) {
-    for (const state of ['failing', 'down'] as const) {
-      payments.state = state;
-      await sleep(systemClock, OUTAGE_MS[state]);
-    }
-    payments.state = 'up';
+  async 'payment outage'({ site }) {
+    site.payments.state = 'failing';
+    await sleep(systemClock, FAILING_MS);
+    site.payments.state = 'down';
+    const timer = setInterval(() => void site.recordStatus(), STATUS_INTERVAL_MS);
+    await sleep(systemClock, OUTAGE_MS);
+    clearInterval(timer);
+    site.payments.state = 'up';
   },
 
   async newsletter({ site, note, operate }) {

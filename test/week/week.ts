@@ -9,7 +9,7 @@ import { runEpisodes } from './episodes.js';
 import { planWeek, READERS } from './plan.js';
 import { formatWeek, log } from './report.js';
 import { Site } from './site.js';
-import { judge } from './verdict.js';
+import { findLeftovers, judge } from './verdict.js';
 import { Visitors } from './visitors.js';
 
 const seed = Number(process.argv[2]);
@@ -24,10 +24,18 @@ async function isGoodWeek(site: Site): Promise<boolean> {
   const episodes = await runEpisodes(site, visitors, seed, plan);
   await visitors.stop();
   const [backup] = await Promise.all([site.tryBackup(), site.settle()]);
+  const orders = await site.readFinalOrders(visitors.ended);
+  const ending = await site.readEnding((each) =>
+    Object.values(findLeftovers(each, episodes)).every((cases) => cases.length === 0),
+  );
   const evidence = {
     episodes,
     visits: visitors.ended,
-    orders: await site.readFinalOrders(visitors.ended),
+    orders,
+    ending,
+    statuses: site.statuses,
+    mailTasks: await site.readMailTasks(visitors.ended),
+    repeatedMails: site.mailServer.repeats,
     ledger: site.payments.ledger,
     ...site.mails,
     backup,
@@ -35,7 +43,6 @@ async function isGoodWeek(site: Site): Promise<boolean> {
   };
   const faults = judge(evidence);
   for (const line of formatWeek(evidence, faults)) console.log(`  ${line}`);
-  console.log(`  ${site.mailServer.repeats} mails were sent twice`);
   return Object.keys(faults).length === 0;
 }
 

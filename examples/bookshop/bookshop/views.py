@@ -1,6 +1,7 @@
 import uuid
 
 from django import forms
+from django.db import transaction
 from django.http import HttpResponse
 from django.shortcuts import get_object_or_404, redirect, render
 from django.tasks import default_task_backend
@@ -31,10 +32,13 @@ def place_order(request):
         return render(request, "order.html", {"form": form}, status=400)
     data = form.cleaned_data
     fields = {"email": data["email"], "book": data["book"], "cents": PRICES[data["book"]]}
-    # Unlike `enqueue`, `client.submit` does not wait for a commit, so this view has no transaction.
-    order, _ = Order.objects.get_or_create(id=data["id"], defaults=fields)
-    if data["newsletter"]:
-        Reader.objects.get_or_create(email=order.email)
+    with transaction.atomic():
+        order, _ = Order.objects.get_or_create(id=data["id"], defaults=fields)
+        # The task is submitted after the commit, so it will find the order. A rollback sends no mail.
+        send_confirmation.enqueue(str(order.id))
+        if data["newsletter"]:
+            Reader.objects.get_or_create(email=order.email)
+    # Unlike `enqueue`, `client.submit` does not wait for a commit, so it belongs after the transaction.
     payment = {"id": str(order.id), "cents": order.cents, "card": data["card"]}
     try:
         default_task_backend.client.submit("order", payment, id=f"order-{order.id}")
@@ -42,7 +46,6 @@ def place_order(request):
         if error.code != "taskConflict":
             raise
         return HttpResponse('This order has another card. <a href="/">Place a new one.</a>\n', status=409)
-    send_confirmation.enqueue(str(order.id))
     return redirect("order", order.id)
 
 

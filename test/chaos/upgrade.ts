@@ -193,6 +193,24 @@ const NEW_FIELD: Feature = {
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
 };
 
+/** For each earlier release, a feature that the cluster version of that release lacks. */
+const FEATURES_AFTER: { readonly [release: string]: Feature } = {
+  '0.6.0': {
+    name: 'a route with several hosts',
+    path: '/v1/apply',
+    body: {
+      services: {
+        trial: {
+          command: ['true'],
+          replicas: 0,
+          ports: ['http'],
+          route: { hosts: ['one.example', 'two.example'] },
+        },
+      },
+    },
+  },
+};
+
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
 const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Phase => {
   return async (stage) => {
@@ -283,7 +301,7 @@ async function main(): Promise<number> {
   const next = makeNextBuild();
   const base = values.base === undefined ? null : buildIn('base', resolve(values.base));
   const pairs: readonly (readonly [Build, Build, Feature | null])[] = [
-    ...(base === null ? [] : [[base, own, null] as const]),
+    ...(base === null ? [] : [[base, own, FEATURES_AFTER[base.release] ?? null] as const]),
     [own, buildIn('the next build', next), NEW_FIELD],
   ];
   let wrong = 0;

@@ -17,6 +17,7 @@ import { checkInvariants } from '../invariants.js';
 import { ManualClock } from '../manual-clock.js';
 import type { SimRandom } from '../sim/random.js';
 import { readLogical } from '../../src/cluster/state/entities.js';
+import { getNewestVersion, type Versions } from '../../src/model/versions.js';
 
 type Records = Iterable<readonly [key: string, value: Uint8Array]>;
 
@@ -24,6 +25,7 @@ type Records = Iterable<readonly [key: string, value: Uint8Array]>;
 export interface PreviousRelease {
   readonly StateMachine: typeof StateMachine;
   readonly DigestBuilder: typeof DigestBuilder;
+  readonly VERSIONS: Versions;
 }
 
 /** A manager's state machine on records in memory, without Raft. */
@@ -196,7 +198,7 @@ export class Replicas {
   readonly #log: { readonly entry: Entry; readonly expected: unknown }[] = [];
   /** PERF: most records stay the same from one entry to the next. */
   readonly #entities = new Map<string, string[]>();
-  /** Applies the log too, as long as the cluster version has not risen. */
+  /** Applies the log too, as long as it knows the cluster version. */
   readonly #previous: (PreviousRelease & { readonly follower: Follower }) | undefined;
 
   /** `recovered` is that of the empty disk on which the log begins. */
@@ -236,8 +238,9 @@ export class Replicas {
   }
 
   #comparePrevious(entry: Entry, outcomes: Outcome[]): void {
-    if (this.#previous === undefined || this.#steady.clusterVersion > 1) return;
-    const { follower, DigestBuilder } = this.#previous;
+    if (this.#previous === undefined) return;
+    const { follower, DigestBuilder, VERSIONS } = this.#previous;
+    if (this.#steady.clusterVersion > getNewestVersion(VERSIONS)) return;
     const codes = (all: Outcome[]) => all.map(({ code }) => code);
     assert.deepEqual(codes(follower.applyForOutcomes(entry)), codes(outcomes));
     this.#writeAndCompare('the previous release stores other records', follower);

@@ -7,14 +7,18 @@ t.setTimeout(0);
 
 const SEEDS = process.env['SEEDS'] ?? '1..50';
 const ROUNDS = Number(process.env['ROUNDS'] ?? '200');
-/** The folder of an earlier build, which must then apply cluster version 1 as this one does. */
+/** The folder of an earlier build, which must then apply its cluster versions as this build does. */
 const BASE = process.env['BASE_BUILD'];
 
-const load = (file: string) => import(resolve(BASE ?? '', 'dist/src/manager/replica', file));
+const load = (file: string) => import(resolve(BASE ?? '', 'dist/src', file));
 const previous =
   BASE === undefined
     ? undefined
-    : { ...(await load('state-machine.js')), ...(await load('digest.js')) };
+    : {
+        ...(await load('manager/replica/state-machine.js')),
+        ...(await load('manager/replica/digest.js')),
+        ...(await load('model/versions.js')),
+      };
 
 t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, async (t) => {
   const coverage = new Coverage();

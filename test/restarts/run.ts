@@ -13,6 +13,8 @@ import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
 import type { Command, Outcome } from '../../src/model/command.js';
 import { type PreviousRelease, Replicas } from './replicas.js';
 import { allows } from '../../src/model/permissions.js';
+import { raiseVersion } from '../../src/cluster/commands/versions.js';
+import { getNewestVersion } from '../../src/model/versions.js';
 import type { VolumeRef } from '../../src/model/volume.js';
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */
@@ -211,7 +213,8 @@ const LIFECYCLE_WEIGHTS = {
 
 /**
  * Makes `rounds` rounds of random calls. Throws at the first difference between the replicas. With
- * `previous`, the cluster version rises only after three quarters of them.
+ * `previous`, the first three quarters of the rounds run at a cluster version which that release
+ * knows. This is its newest version, except that every fifth seed stays at version 1.
  */
 export async function runSeed(
   seed: number,
@@ -223,6 +226,10 @@ export async function runSeed(
   const { random, cluster } = run;
   const isNarrow = seed % 3 === 0;
   const draw = new Draw(run);
+  if (previous !== undefined && seed % 5 !== 0) {
+    const command = raiseVersion(getNewestVersion(previous.VERSIONS), previous.VERSIONS);
+    await cluster.wait(cluster.leader.replica.propose([command], 0));
+  }
   // Each seed favours other calls, which reaches states that an even mix rarely does.
   const weights = Object.fromEntries(
     Object.entries(CALLS).map(([name, { weight }]) => [name, weight * random.pick([0.2, 1, 1, 3])]),

@@ -48,9 +48,12 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   };
   let app = await start('1d');
   const work = new Workload(folder, toRemoteClient(app));
-  const change = async (release: Release, upgradeAfter: string): Promise<void> => {
-    await work.startEndless(release === 'new' ? 'old' : 'new');
-    machine.install(release);
+  const listNodes = async () => (await work.client.nodes.list()).map(({ id }) => id);
+  const nodes = await waitFor('the node', async () => {
+    const ids = await listNodes();
+    return ids.length > 0 && ids;
+  });
+  const restart = async (upgradeAfter: string): Promise<void> => {
     await work.addLoad();
     await work.ledger.allowInterruptions(/./, async () => {
       const previous = app;
@@ -60,6 +63,11 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
       await work.addLoad();
       if (overlaps) await stop(previous);
     });
+  };
+  const change = async (release: Release, upgradeAfter: string): Promise<void> => {
+    await work.startEndless(release === 'new' ? 'old' : 'new');
+    machine.install(release);
+    await restart(upgradeAfter);
     await work.enterStage(t, release);
     t.match(await work.client.cluster.get(), { version: readReleaseNumber(release) });
   };
@@ -72,7 +80,10 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     const { clusterVersion } = await work.client.cluster.get();
     return clusterVersion.number === getNewestVersion(VERSIONS);
   });
+  // From cluster version 4 on, an agent claims the name of its node by another rule.
+  await restart('1s');
   await work.drainAndJudge(t);
+  if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
   await stop(app);
 }
 

@@ -8,6 +8,7 @@ import { PrivateEngine } from '../engine/private-engine.js';
 import t, { type Test } from '../exact-tap.js';
 import { describeApplication } from './application.js';
 import { type Deployment, MANAGERS, startDeployment } from './deployment.js';
+import { checkFeatures, prepareFeatures, type Stage } from './features.js';
 import { type Release, readReleaseNumber } from './machine.js';
 import { repeat, Workload } from './workload.js';
 
@@ -97,18 +98,26 @@ async function checkUpgrade(t: Test): Promise<void> {
     'requests to programs': repeat(t, 50, () => get(`${url}/site`)),
     'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
   };
+  const isFrom060 = readReleaseNumber('old') === '0.6.0';
+  const check = async (stage: Stage): Promise<void> => {
+    if (isFrom060) await checkFeatures(t, deployment, work, stage);
+  };
+  if (isFrom060) await prepareFeatures(deployment);
   await work.enterStage(t, 'old');
   await verify(t, deployment, 'before the upgrade');
   await run('m1', 'backup', join(folder, 'before-upgrade.backup'));
 
   for (const release of ['new', 'old', 'new'] as const) {
-    for (const { name } of nodes) await work.startEndless(release === 'new' ? 'old' : 'new', name);
+    const previous = release === 'new' ? 'old' : 'new';
+    for (const { name } of nodes) await work.startEndless(previous, name);
     await changeManagers(t, deployment, release);
+    await check({ managers: release, worker: previous, isFinished: false });
     await changeWorkers(t, deployment, work, release);
     work.client = clients[release];
     if (release === 'old')
       t.match(await work.client.cluster.get(), { clusterVersion: { next: null } });
     await Promise.all([work.enterStage(t, release), apply(describeApplication(++webVersion))]);
+    await check({ managers: release, worker: release, isFinished: false });
     await verify(t, deployment, `all is ${release}, and the application was updated`);
   }
   await finish(t, deployment);
@@ -116,8 +125,10 @@ async function checkUpgrade(t: Test): Promise<void> {
   work.client = clients.old;
   await work.enterStage(t, 'new');
   const useOldWorker = async (): Promise<void> => {
-    for (const release of ['old', 'new'] as const)
+    for (const release of ['old', 'new'] as const) {
       await changeWorkers(t, { ...deployment, nodes: nodes.slice(0, 1) }, work, release);
+      await check({ managers: 'new', worker: release, isFinished: true });
+    }
   };
   await Promise.all([work.outlastQuota(), useOldWorker()]);
 
@@ -135,6 +146,8 @@ async function checkUpgrade(t: Test): Promise<void> {
     'a new database has the address and the data',
   );
   await work.drainAndJudge(t);
+  // The records that only the new cluster version has must also survive a restart.
+  await changeManagers(t, deployment, 'new');
   await verify(t, deployment, 'every task has ended');
   cluster.assertNobodyDied();
 }

@@ -11,6 +11,7 @@ import { LocalCluster } from '../local-cluster.js';
 import { BUILDS, Machine, type Release } from './machine.js';
 
 export const MANAGERS = [1, 2, 3];
+export const SLOTS = 20;
 
 export type Deployment = Awaited<ReturnType<typeof startDeployment>>;
 
@@ -38,7 +39,7 @@ export async function startDeployment(t: Test) {
     return node.startWorker([
       ...[main, 'worker', '--managers', cluster.addresses.join(), ...cluster.tlsArgs('worker')],
       ...['--config', devNull, '--data-dir', join(folder, 'data'), '--log-level', 'warn'],
-      ...['--handlers', join(folder, 'handlers.js'), '--slots', '20', '--exec-user', 'root'],
+      ...['--handlers', join(folder, 'handlers.js'), '--slots', `${SLOTS}`, '--exec-user', 'root'],
     ]);
   };
   const startNode = async (): Promise<NetworkNode> => {

@@ -1,3 +1,4 @@
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/attempts.js';
 import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
 import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/model.js';
@@ -449,7 +450,10 @@ export class Ledger {
         final: null,
         finishedSeq: 0,
         retriedAt: 0,
-        atMostOnce: command.task.options.maxAttempts === 1,
+        // A task with one attempt may still run again after a loss, if it names `maxLostAttempts`.
+        atMostOnce:
+          command.task.options.maxAttempts === 1 &&
+          (command.task.options.explicitMask & EXPLICIT_LOST_ATTEMPTS) === 0,
         exclusive: command.task.options.exclusive,
         revoked: false,
         forgottenAt: null,

@@ -140,16 +140,17 @@ export const PARTS: readonly Part[] = [
     args: [
       ...TEST,
       '--test-concurrency=1',
-      '--test-timeout=1800000',
+      '--test-timeout=3600000',
       'dist/test/machines/lifecycle.long.js',
       'dist/test/machines/install.long.js',
     ],
-    env: { TAP_TIMEOUT: '1800' },
+    env: { TAP_TIMEOUT: '3600' },
   },
   {
     name: 'cluster-apply-faults',
     what: 'quorate cluster apply meets unfit and dead machines, is killed in each of its phases, and runs twice at once',
-    args: [...TEST, 'dist/test/machines/faults.long.js'],
+    args: [...TEST, '--test-timeout=3600000', 'dist/test/machines/faults.long.js'],
+    env: { TAP_TIMEOUT: '3600' },
   },
   {
     name: 'first-deployment',

@@ -344,7 +344,8 @@ situation('a node fails everything while the other is full', {}, async (cluster,
     for (const { taskId } of [...(cluster.workers.get('w1')?.attempts.values() ?? [])])
       await cluster.crash(taskId);
   });
-  seen.fires('NodeFailing');
+  // No attempt succeeds anywhere, so the queue is failing too.
+  seen.fires('NodeFailing', 'QueueFailing');
 });
 
 situation('a task does not stop', {}, async (cluster, seen) => {

@@ -264,7 +264,7 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
   const scoped = await demo.open('scoped', '/tasks/container');
   await scoped.getByText(/no such task.*your token is limited to mail/).waitFor();
   await scoped.goto(`${demo.address}/tasks/foreign-handler`);
-  await scoped.getByText('not for handler sendEmail').waitFor();
+  await scoped.getByText('does not cover handler sendEmail').waitFor();
   t.ok(await isAbsent(button(scoped, 'Run now')));
   await scoped.goto(`${demo.address}/tasks/in-scope`);
   await button(scoped, 'Run now').click();

@@ -341,6 +341,6 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await rows(page).first().waitFor();
   await button(page, 'Filters').click();
   await page.getByText(/^\d+ (of [\d,]+ )?tasks/).waitFor();
-  t.equal(await page.locator('.tabs b').count(), 7, 'each tab has a count without a queue too');
+  t.equal(await page.locator('.tabs b').count(), 9, 'each tab has a count without a queue too');
   await demo.inspect(t, page, 'tasks');
 }

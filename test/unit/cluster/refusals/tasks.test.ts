@@ -1,9 +1,9 @@
 import t from '../../../exact-tap.js';
-import type { Command, ReportItem } from '../../../../src/model/command.js';
+import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.js';
 import { epoch, taskId } from '../../../../src/model/ids.js';
 import { slow } from '../../../slow.js';
 import { item, submit } from '../helpers.js';
-import { A, assign, cancel, deleteTask, stale, STATE_FULL, Story, times } from './story.js';
+import { A, assign, cancel, deleteTask, N, stale, STATE_FULL, Story, times } from './story.js';
 
 const UNASSIGNED = { code: 'assigned', epochs: [0] } as const;
 const update = { type: 'updateTask', taskId: A, priority: 5 } as const;
@@ -46,6 +46,31 @@ t.test('an assignment that has become impossible gets no epoch', async () => {
   );
   for (const id of ['unknown', 'running', 'delayed', 'large']) c.refuses(assign(id), UNASSIGNED);
   c.refuses(assign('a', 'unknown'), UNASSIGNED);
+});
+
+t.test('a refused assignment also refuses the prefetched ones behind it', async (t) => {
+  const pair = (id: string) => ({ taskId: taskId(id), nodeId: N });
+  const behind = (second: AssignedPair): Command => ({
+    type: 'assign',
+    pairs: [pair('large'), second],
+  });
+  const start = (): Story => {
+    const c = new Story();
+    c.register('n', {
+      capabilities: { programs: true, handlers: ['work'], features: ['prefetch'] },
+    });
+    return c.accepts(submit('a'), submit('b'), submit('large', { resources: { slots: 1000 } }));
+  };
+  const c = start();
+  c.refuses(behind({ ...pair('a'), prefetched: true }), { code: 'assigned', epochs: [0, 0] });
+  c.apply({ type: 'assign', pairs: [{ ...pair('a'), prefetched: true }] }, behind(pair('b')));
+  t.same([c.stateOf('a'), c.stateOf('b')], ['assigned', 'assigned']);
+
+  const old = start();
+  for (const { state } of [old.leader, old.follower, old.restarted])
+    state.version = { number: 3, release: '0.6.0', next: null };
+  old.apply(behind({ ...pair('a'), prefetched: true }));
+  t.equal(old.stateOf('a'), 'assigned', 'before version 4, the mark means nothing');
 });
 
 t.test('a task is not assigned again to a node that has rejected it', async (t) => {

@@ -168,7 +168,8 @@ export async function* tail(
     if (skip > 0 || bytes.length < last - 3) break;
   }
   for (const chunk of chunks) {
-    // The last chunk is always needed, because it says where the log continues.
+    // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk always
+    // stays, because the last chunk says where the log continues.
     const isSkipped =
       skip > 0 && skip >= chunk.bytes.length && chunk.missing === null && chunk.skipped === 0;
     if (!isSkipped || chunk === chunks.at(-1))

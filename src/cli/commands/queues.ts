@@ -56,7 +56,7 @@ export function command(): Command {
   addFlags(set, listFlags(QUEUE_ROWS), true);
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, async (client, name, { after }) => {
-      const warning = action === 'pause' ? await checkName(client, name) : null;
+      const warning = action === 'pause' ? await findTypoWarning(client, name) : null;
       await client.queues[action](name, typeof after === 'string' ? { after } : {});
       if (warning !== null) printStderr(warning);
       return client.queues.get(name);
@@ -120,7 +120,7 @@ export function command(): Command {
 }
 
 /** A queue can be paused before its first task, so a name that does not exist is only a warning. */
-async function checkName(client: Client, name: string): Promise<string | null> {
+async function findTypoWarning(client: Client, name: string): Promise<string | null> {
   const queues = await client.queues.list();
   // An earlier pause with the same typo has put the name on the list, but without any task.
   const used = queues.filter(({ counts }) => Object.values(counts).some(Boolean));

@@ -285,8 +285,9 @@ function sendStop(
 }
 
 /**
- * Assigns tasks to nodes. A pair that became impossible since the plan gets epoch 0. If that pair was
- * an ordinary one, so do the prefetched pairs behind it, because they would overtake its task.
+ * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch 0.
+ * After an ordinary pair has been refused, all later prefetched pairs are refused too. Otherwise a
+ * prefetched mail could start before an urgent task that was planned first.
  */
 export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
   const { state } = context;

@@ -10,6 +10,7 @@ t.test('--since takes durations, dates and times of day', async (t) => {
     t.equal(parseSince(text), utc, text);
   t.equal(parseSince(`${utc / 1000}.25`), utc + 250);
   t.equal(parseSince('2026-03-01T14:05'), new Date(2026, 2, 1, 14, 5).getTime());
+  t.equal(parseSince('2028-02-29T00:00Z'), Date.UTC(2028, 1, 29));
   t.equal(parseSince('0'), 0, 'as for docker logs');
   t.equal(parseSince('2026-03-01'), new Date(2026, 2, 1).getTime());
   for (const text of ['00:00:00', '23:59:59']) {
@@ -17,6 +18,15 @@ t.test('--since takes durations, dates and times of day', async (t) => {
     t.equal(new Date(time).toTimeString().slice(0, 8), text);
     t.ok(time <= clusterNowMs() && time > before - 25 * 3_600_000, 'it is the last such time');
   }
-  for (const text of ['10', 'yesterday', '24:00', '2026-13-01', '2026-02-30T00:00Z', ''])
+  for (const text of [
+    '10',
+    'yesterday',
+    '24:00',
+    '2026-13-01',
+    '2026-02-30T00:00Z',
+    '2026-02-29',
+    '2026-04-31',
+    '',
+  ])
     t.throws(() => parseSince(text), { message: /not a duration or a time/ }, text);
 });

@@ -10,7 +10,7 @@ import {
 import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasDefaults } from './fields.js';
+import { sameJson } from './json.js';
 import {
   TASKS_PER_UNFINISHED_PACK,
   type TaskState,
@@ -245,7 +245,8 @@ export function encodeMeta(meta: Meta): Uint8Array {
     payloadSeq: meta.payloadSeq,
     counts: meta.counts,
     version: meta.version,
-    ...(!hasDefaults(DEFAULT_SETTINGS, settings) && { settings }),
+    // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would lose it.
+    ...(!sameJson({ ...DEFAULT_SETTINGS }, { ...settings }) && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
     ...(meta.originId != null && { originId: meta.originId }),
     ...((meta.upgradeSeq ?? 0) > 0 && { upgradeSeq: meta.upgradeSeq as number }),

@@ -237,6 +237,19 @@ t.test('a silent proxy raises an alert, and an outage of the managers does not',
   t.equal(await hasAlert(), false);
 });
 
+t.test('a single manager with default settings remembers its proxy after a restart', async (t) => {
+  const { sim, poll, hasAlert } = await openWithRoute(1);
+  const { leader } = sim;
+  await poll(leader);
+  await sim.until(() => leader.replica.state.settings.hasProxy === true, 'the proxy is known');
+  // Without this write, the manager would learn of the proxy again from its log.
+  await sim.wait(leader.replica.flush());
+  sim.crash(leader);
+  await sim.wait(sim.boot(leader));
+  await sim.elapse(70_000);
+  t.equal(await hasAlert(), true);
+});
+
 t.test('a poll writes nothing before cluster version 4', async (t) => {
   const c = await ServiceCluster.open([]);
   await c.setVersion(VERSION_3);

@@ -7,6 +7,7 @@ import type { SimRandom } from '../sim/random.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
 import type { VolumeRef } from '../../src/model/volume.js';
 import { FEATURES } from '../../src/model/features.js';
+import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/prefetch.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {
@@ -43,6 +44,7 @@ const VOLUMES = ['a', 'b'];
 const SERVICES = ['web', 'db'];
 /** Large enough to be stored in a record of its own, even when compressed. */
 const LARGE_TEXT = Array.from({ length: 3000 }, (_, at) => (at ** 3 % 99_991).toString(36)).join();
+const TIMED_OUTPUT = { output: 'one\ntwo\n', outputTimes: [0, 1.7e12, 4, -20] };
 
 type TaskRequest = BodyOf<'submitTask'>;
 type Makers<Value> = { [Name in keyof Value]?: () => Exclude<Value[Name], undefined> };
@@ -225,7 +227,9 @@ export class Draw {
     ...this.some(
       {
         ports: () => [this.one('http', { name: 'http', static: 8080 })],
-        files: () => [{ target: '/a', content: this.one('1', '2') }],
+        files: () => [
+          { target: '/a', content: this.one('1', '2'), ...this.one({}, {}, { mode: '0600' }) },
+        ],
         dependsOn: () => [this.service()],
         beforeRollout: () => ({ command: ['migrate'] }),
         queue: this.queue,
@@ -233,6 +237,14 @@ export class Draw {
       },
       0.3,
     ),
+    ...(this.#random.chance(0.3) && {
+      ports: ['http'],
+      route: this.one(
+        { host: 'a.example' },
+        { host: 'b.example' },
+        { hosts: ['a.example', 'b.example'] },
+      ),
+    }),
   });
 
   #payload = () => JSON.stringify(this.one(1, LARGE_TEXT));
@@ -301,7 +313,12 @@ export class Draw {
   }
 
   /** A report about the attempt. Forgets it if that is its end. */
-  report({ taskId, epoch, instance }: Assignment): BodyOf<'reportNode'>['items'][number] {
+  report({
+    taskId,
+    epoch,
+    instance,
+    prefetched,
+  }: Assignment): BodyOf<'reportNode'>['items'][number] {
     const { one } = this;
     const attempt = { taskId, epoch };
     if (this.#random.chance(instance === undefined ? 0.3 : 0.8)) {
@@ -323,10 +340,12 @@ export class Draw {
         : { ...running, instance: { ...status, ports: { http: 80 } } };
     }
     this.#scene.attempts.delete(epoch);
+    if (prefetched && this.flag())
+      return { ...attempt, state: 'released', result: { error: HANDED_BACK } };
     return {
       ...attempt,
       ...one(
-        { state: 'succeeded' },
+        { state: 'succeeded', ...(this.flag() && { result: TIMED_OUTPUT }) },
         { state: 'succeeded', result: { value: one(1, 2, 3, LARGE_TEXT) } },
         { state: one('succeeded', 'failed'), result: { value: LARGE_TEXT } },
         { state: 'failed', result: { error: 'broken', nonRetryable: this.flag() } },
@@ -565,7 +584,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
             programs: true,
             containers: true,
             handlers: HANDLERS,
-            features: Object.keys(FEATURES),
+            features: [...Object.keys(FEATURES), PREFETCH_FEATURE],
             ...draw.some({ concurrency: () => ({ a: 1 }) }),
           },
           ...draw.some({ devices: () => ({ gpu: ['0'] }), stopping: draw.flag }, 0.2),
@@ -592,7 +611,8 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
         generation: (each.generation ?? 0) + 1,
       }));
       scene.disks.set(id, volumes);
-      return { ...byId(id), body: { session, items, volumes } };
+      const runTimes = HANDLERS.map((handler) => ({ handler, ms: draw.one(1, 1, 1000) }));
+      return { ...byId(id), body: { session, items, volumes, runTimes } };
     },
   },
   renewLeases: {

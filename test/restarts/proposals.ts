@@ -41,6 +41,18 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     const victims = [{ taskId: victim, epoch: epoch(state.epoch + 1) }];
     return { prelude, taskId: urgent, nodeId: node, victims, isSecondChoice: false };
   },
+  // The leader prefetches only beside a plain backlog, which random options rarely leave.
+  assign(state, draw) {
+    if (!hasRule(state, 'prefetching')) return null;
+    const node = nodeId(draw.node());
+    const ids = draw.many(6, () => taskId(draw.newId()));
+    return {
+      prelude: ids.map((id) => submit(id, { run: { type: 'handler', name: 'b', input: null } })),
+      pairs: ids.map((id) => ({ taskId: id, nodeId: node, prefetched: true })),
+    };
+  },
+  updateSettings: (state) =>
+    hasRule(state, 'proxyRemembered') ? { settings: { hasProxy: true } } : null,
   beginTimeline: () => ({ actor: 'console' }),
   expireOldLeases: () => ({}),
   setClock: (_, { one }) => ({ downtimeMs: one(0, 1000), aheadMs: 0 }),
@@ -54,7 +66,12 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   }),
   logout: (state, draw) => ({ tokenId: pickToken(state, draw), hash: draw.one('h1', 'h2') }),
   issueCertificate(state, draw) {
-    const credential = { tokenId: pickToken(state, draw), key: draw.one('k1', 'k2') };
+    const isAgent = hasRule(state, 'agentsOwnTheirNodes') && draw.flag();
+    const credential = {
+      tokenId: pickToken(state, draw),
+      key: draw.one('k1', 'k2'),
+      ...(isAgent && { isAgent }),
+    };
     const worker = { ...credential, nodeId: nodeId('n4'), renewsKey: draw.one(null, 'k1') };
     return { id: `worker/n4/${draw.newId()}`, ...(draw.flag() && { worker }) };
   },

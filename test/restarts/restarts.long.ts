@@ -26,5 +26,7 @@ t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, as
     await t.resolves(runSeed(seed, ROUNDS, coverage, previous), `seed ${seed}`);
   // A replay of a few seeds cannot reach everything.
   if (coverage.entries > 3000) t.same(coverage.missingCommands, [], 'every command was applied');
+  if (coverage.entries > 3000 && previous === undefined)
+    t.same([...coverage.missingFields], [], 'every new field was applied');
   t.comment(`${coverage.entries} entries`);
 });

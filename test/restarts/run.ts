@@ -12,10 +12,22 @@ import { PROPOSALS } from './proposals.js';
 import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
 import type { Command, Outcome } from '../../src/model/command.js';
 import { type PreviousRelease, Replicas } from './replicas.js';
+import { epoch } from '../../src/model/ids.js';
 import { allows } from '../../src/model/permissions.js';
 import { raiseVersion } from '../../src/cluster/commands/versions.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { VolumeRef } from '../../src/model/volume.js';
+
+/** These fields came with cluster version 4, which brought no new type of command. */
+const NEW_FIELDS = [
+  'hasFilePermissions',
+  'hasProxy',
+  'hosts',
+  'isAgent',
+  'isPostponed',
+  'outputTimes',
+  'prefetched',
+];
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */
 export class Coverage {
@@ -24,6 +36,8 @@ export class Coverage {
   /** The types of the commands that were applied, and not rejected. */
   readonly commands = new Set<string>();
   readonly recordKinds = new Set<string>();
+  /** The new fields that no applied command has had. */
+  readonly missingFields = new Set(NEW_FIELDS);
   entries = 0;
 
   get missingCommands(): string[] {
@@ -171,6 +185,11 @@ export class Run implements Scene {
         if (!('revision' in outcome) && outcome.code !== 'assigned') continue;
         for (const { type } of [command, ...('parts' in command ? command.parts : [])])
           this.#coverage.commands.add(type);
+        if (outcome.code === 'assigned' && outcome.epochs.includes(epoch(0))) continue;
+        const { missingFields } = this.#coverage;
+        const text = missingFields.size > 0 ? JSON.stringify(command) : '';
+        for (const field of missingFields)
+          if (text.includes(`"${field}":`)) missingFields.delete(field);
       }
     }
     if (fatal !== null) throw fatal;

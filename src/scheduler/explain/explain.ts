@@ -439,10 +439,14 @@ function formatFacts(
         ? `It is number ${position} in queue ${queueOf(task)}.`
         : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any other groups.`,
     );
-  for (const { queue, running, pending, maxPriority } of competing)
+  for (const { queue, running, pending, maxPriority } of competing) {
+    // Tasks that a limit holds back do not compete, so "0 pending" could deny a long backlog.
+    const waiting =
+      pending === 0 ? '' : ` and ${pending} ${queue === queueOf(task) ? 'more ' : ''}pending`;
     facts.push(
-      `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running and ${pending} ${queue === queueOf(task) ? 'more ' : ''}pending${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
+      `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running${waiting}${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
     );
+  }
   if (reservation !== null)
     facts.push(
       `Node ${reservation.nodeId} is reserved for ${reservation.taskId === task.id ? 'it' : formatHolder(reservation.taskId, reservation)}.`,

@@ -126,6 +126,16 @@ t.test('explain lists all work that competes for the same nodes, and no other', 
   );
 });
 
+t.test('explain does not deny the backlog that the limit of a group holds back', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  const settings = { perGroup: { concurrency: 1 } };
+  c.apply({ type: 'upsertQueue', name: 'work', settings, merge: false });
+  for (const id of 'abcd') c.submit(id, { group: 'g' });
+  c.place();
+  t.equal(why(c, 'c').facts.at(-1), 'On the same nodes, queue work has 1 running.');
+});
+
 t.test('explain shows the reservation, and advises a priority only if it helps', async (t) => {
   const c = new Cluster();
   const advice = (id: string) => /priority.*/.exec(why(c, id).unblock.join())?.[0];

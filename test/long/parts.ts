@@ -17,6 +17,7 @@ const QUERIES_TEST = 'dist/test/queries/queries.long.js';
 const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
+const QUEUE_INCIDENTS_TEST = 'dist/test/browser/incidents-queues.long.js';
 const LOG_INCIDENTS_TEST = 'dist/test/browser/incidents-logs.long.js';
 const FIRST_DEPLOYMENT_TEST = 'dist/test/e2e/first-deployment.long.js';
 const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
@@ -337,7 +338,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'incidents-queues',
     what: 'the causes of two incidents, all receivers down and one customer stuck, are found in three clicks or two commands',
-    args: [...TEST, 'dist/test/browser/incidents-queues.long.js'],
+    args: [...TEST, QUEUE_INCIDENTS_TEST],
   },
   {
     name: 'ai-agent',
@@ -470,8 +471,14 @@ function hasOwnPart(file: string): boolean {
     README_TEST,
     TUTORIAL_TEST,
     FIRST_DEPLOYMENT_TEST,
+    WAGTAIL_TEST,
+    QUEUE_INCIDENTS_TEST,
+    LOG_INCIDENTS_TEST,
+    AI_AGENT_TEST,
+    GITEA_TEST,
+    QUERIES_TEST,
+    RESTARTS_TEST,
+    FUZZ_TEST,
   ];
-  return [...files, AI_AGENT_TEST, GITEA_TEST, QUERIES_TEST, RESTARTS_TEST, FUZZ_TEST].includes(
-    file,
-  );
+  return files.includes(file);
 }

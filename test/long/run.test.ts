@@ -1,6 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
+import { listTests } from '../suites.js';
 import { NIGHTLY_PARTS } from './parts.js';
 import { CANNOT_RUN, type Part, runParts, takeShard } from './run.js';
 
@@ -66,6 +67,16 @@ t.test('a part that lacks a required tool fails', async (t) => {
 
 t.test('part names are unique', async (t) => {
   t.equal(new Set(NIGHTLY_PARTS.map(({ name }) => name)).size, NIGHTLY_PARTS.length);
+});
+
+t.test('the nightly run has each long test file exactly once', async (t) => {
+  const files = NIGHTLY_PARTS.flatMap(({ args }) => args).filter((arg) => arg.endsWith('.long.js'));
+  t.same(
+    files.sort(),
+    listTests('long')
+      .map((name) => `dist/${name}`)
+      .sort(),
+  );
 });
 
 t.test('a run that keeps going still fails, and reports every part', async (t) => {

@@ -107,8 +107,12 @@ export class Workload {
   /** Runs a backlog of quick tasks, and returns the most that were assigned at the same time. */
   async runBurst(constraints: Constraints): Promise<number> {
     const queue = `burst-${++this.#count}`;
+    // A node prefetches nothing while it could run a backlog whose rate limit opens within a second
+    // (docs/reference/placement-rules.md#prefetching), so that backlog would hide every difference.
+    await this.client.queues.pause('backlog');
     const ids = await this.#submitEchoes(queue, BURST_LENGTH, constraints);
     const tasks = await Promise.all(ids.map((id) => this.client.waitFor(id)));
+    await this.client.queues.resume('backlog');
     const attempts = tasks.flatMap((task) => task.attempts);
     const countAt = (at: number): number =>
       attempts.filter(({ assignedAt, finishedAt }) => assignedAt <= at && at < (finishedAt ?? 0))

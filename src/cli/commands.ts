@@ -82,7 +82,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'failures',
-      summary: 'list failed and retrying tasks by error, or show or retry a group',
+      summary: 'list failed and retrying tasks by error, or retry a group',
       load: () => import('./commands/failures.js'),
     },
     {

@@ -1,10 +1,11 @@
 import { chmodSync, existsSync, readFileSync, realpathSync, symlinkSync } from 'node:fs';
-import { homedir, hostname, tmpdir } from 'node:os';
+import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { v4 } from 'uuid';
 import { replaceFileSync } from '../../storage/files.js';
 import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
+import { KEYS_FILE, listClusterPaths } from './data-dir.js';
 import { findOwnInstance } from './own-instance.js';
 import type { Logger } from '../shared/logger.js';
 import { type Random, uuidBytes } from '../shared/random.js';
@@ -33,7 +34,6 @@ export interface WorkerIdentity {
 /** More copies of one worker on one machine must be a mistake. */
 const MAX_COPIES = 1000;
 const FILE = 'worker.json';
-const KEYS = 'keys.json';
 const IMAGES = 'images.json';
 const LOGS = 'logs';
 
@@ -66,16 +66,6 @@ function readBootId(): string | undefined {
 export const getDefaultNodeId = (): string =>
   (findOwnInstance()?.nodeId ?? hostname()).replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100) ||
   'worker';
-
-/** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
-export function getDefaultDataDir(): string {
-  const configured = process.env['QUORATE_DATA_DIR'];
-  if (configured !== undefined && configured !== '') return configured;
-  // An instance never returns, and its temporary directory is removed with it.
-  if (findOwnInstance() !== null) return join(tmpdir(), 'quorate');
-  if (process.getuid?.() === 0) return '/var/lib/quorate';
-  return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
-}
 
 /**
  * Opens the identity that is stored under `dataDir` for a worker of this name and these managers.
@@ -110,29 +100,6 @@ export async function openIdentity(
     }
   }
   throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
-}
-
-const listClusterPaths = (dataDir: string, managers: readonly string[]): string[] =>
-  [...managers]
-    .sort()
-    .map((address) =>
-      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
-    );
-
-/** Whether the worker of this name has joined these managers before, and has kept its certificate. */
-export function hasCertificate(
-  dataDir: string,
-  name: string,
-  managers: readonly string[],
-): boolean {
-  const directory = listClusterPaths(dataDir, managers).find((path) => existsSync(path));
-  if (directory === undefined) return false;
-  try {
-    const file = join(directory, name.replaceAll(':', '_'), KEYS);
-    return typeof JSON.parse(readFileSync(file, 'utf8')).certificate === 'string';
-  } catch {
-    return false;
-  }
 }
 
 /**
@@ -183,7 +150,7 @@ export class StoredIdentity implements WorkerIdentity {
   ) {
     this.volumesDir = volumesDir;
     this.#directory = directory;
-    this.keysFile = join(directory, KEYS);
+    this.keysFile = join(directory, KEYS_FILE);
     this.imagesFile = join(directory, IMAGES);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;

@@ -2,7 +2,7 @@ import { isWindows } from '../../../system/platform.js';
 import { rejectOnWindows } from '../../worker/create-executors.js';
 import { getDefaultSlots, runsInProcesses } from '../../worker/create-handlers.js';
 import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
-import { getDefaultDataDir, hasCertificate } from '../../worker/identity.js';
+import { getDefaultDataDir, hasCertificate } from '../../worker/data-dir.js';
 import { findOwnInstance } from '../../worker/own-instance.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { isIP } from 'node:net';

@@ -77,7 +77,7 @@ t.test('a handler gets the same input and context in a thread as in the main thr
     state: 'failed',
     result: {
       error: 'TypeError: wrong input',
-      errors: [{ frames: { 0: { file: /thread-handlers\.js$/ } } }],
+      errors: [{ frames: { 0: { file: /thread-handlers\.[jt]s$/ } } }],
     },
   });
   t.match(await run('nobody'), { state: 'failed', result: { error: /^handlerNotFound/ } });
@@ -87,7 +87,7 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
   const { start, run } = open(t, 2);
   const beside = await start('holds');
   for (const [name, error] of [
-    ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.js/s],
+    ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.[jt]s/s],
     ['microtask', /^Error: out of place/],
   ] as const) {
     const { state, result } = await run(name);

@@ -1,0 +1,43 @@
+/**
+ * Where a worker keeps its files. The command line needs these paths to check its flags, so this
+ * file must not load the rest of the worker.
+ */
+import { existsSync, readFileSync } from 'node:fs';
+import { homedir, tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { findOwnInstance } from './own-instance.js';
+
+export const KEYS_FILE = 'keys.json';
+
+/** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
+export function getDefaultDataDir(): string {
+  const configured = process.env['QUORATE_DATA_DIR'];
+  if (configured !== undefined && configured !== '') return configured;
+  // An instance never returns, and its temporary directory is removed with it.
+  if (findOwnInstance() !== null) return join(tmpdir(), 'quorate');
+  if (process.getuid?.() === 0) return '/var/lib/quorate';
+  return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
+}
+
+export const listClusterPaths = (dataDir: string, managers: readonly string[]): string[] =>
+  [...managers]
+    .sort()
+    .map((address) =>
+      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
+    );
+
+/** Whether the worker of this name has joined these managers before, and has kept its certificate. */
+export function hasCertificate(
+  dataDir: string,
+  name: string,
+  managers: readonly string[],
+): boolean {
+  const directory = listClusterPaths(dataDir, managers).find((path) => existsSync(path));
+  if (directory === undefined) return false;
+  try {
+    const file = join(directory, name.replaceAll(':', '_'), KEYS_FILE);
+    return typeof JSON.parse(readFileSync(file, 'utf8')).certificate === 'string';
+  } catch {
+    return false;
+  }
+}

@@ -463,6 +463,22 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.same(await readLog('half'), { stdout: 'held\none\ntwo\nthree\n', stderr: '' });
   });
 
+  await t.test('a container that Podman has half removed blocks nothing', onPodman, async (t) => {
+    const { container, finish } = await startHeld('beside-remains', 'true');
+    const key = engine.docker(
+      'inspect',
+      '-f',
+      '{{index .Config.Labels "quorate.worker"}}',
+      container,
+    );
+    await killWorkerForRestart(t);
+    await engine.addHalfRemoved('--name', 'quorate-1.gone', '--label', `quorate.worker=${key}`);
+    t.throws(() => engine.docker('ps', '-a'), { message: /container not known/ });
+    await cluster.startWorker('n1').ready;
+    t.match(await finish(), { state: 'succeeded', attempts: [{ outcome: 'succeeded' }] });
+    await noneLeft();
+  });
+
   await t.test('a kill for lack of memory counts if Podman misses it', onPodman, async (t) => {
     const bystander = await startHeld('bystander', 'true');
     const resources = { memoryMiB: 32 };
@@ -573,6 +589,16 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       const instance = engine.docker('ps', '-q');
       await client.submit(sh('orphan', 'sleep 100'));
       await until('it runs', () => runs('orphan'));
+      if (ENGINE === 'podman') {
+        const name = engine.docker(
+          'ps',
+          '--format',
+          '{{.Names}}',
+          '-f',
+          'label=quorate.task=orphan',
+        );
+        await engine.addHalfRemoved('--name', name.replace(/\d+/, '1'));
+      }
       await cluster.kill(cluster.workers.get('n1') as never);
       t.not(engine.docker('ps', '-q'), instance, 'it keeps running at first');
       t.not(engine.reapers().length, 0);

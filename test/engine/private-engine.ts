@@ -168,6 +168,20 @@ export class PrivateEngine {
     ]);
   }
 
+  /**
+   * Creates a container with these flags, and restarts Podman as if it had been killed while it
+   * removed that container: its database still has the container, but its storage does not.
+   */
+  async addHalfRemoved(...flags: string[]): Promise<void> {
+    const id = this.docker('create', '--network', 'none', ...flags, IMAGE);
+    const driver = this.docker('inspect', '-f', '{{.Driver}}', id);
+    await this.end('SIGKILL');
+    const file = join(this.folder, `data/${driver}-containers/containers.json`);
+    const stored: { id: string }[] = JSON.parse(readFileSync(file, 'utf8'));
+    writeFileSync(file, JSON.stringify(stored.filter((each) => each.id !== id)));
+    await this.begin();
+  }
+
   /** Kills the daemon and its containers, like a power cut. Resolves when they have exited. */
   async killAll(): Promise<void> {
     const isKept = `[ $p = 1 ] || [ $p = $$ ] || [ $p = ${this.#keeperPid} ]`;

@@ -162,6 +162,13 @@ export interface PullEvent {
 const TIMEOUT_MS = 60_000;
 /** The prefix of Podman's own API, which it serves on the same socket. */
 const LIBPOD = '/v4.0.0/libpod';
+/** Docker's names for the states that only Podman has. */
+const PODMAN_STATES: Record<string, ContainerState['Status']> = {
+  configured: 'created',
+  initialized: 'created',
+  stopping: 'running',
+  stopped: 'exited',
+};
 const UNMOUNT_MS = 5000;
 const UNMOUNT_POLL_MS = 50;
 const MAX_EXEC_CHARS = 65_536;
@@ -188,12 +195,36 @@ export class DockerClient {
    * have the label from its image, but an image cannot choose a name.
    */
   async list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
-    const listed = await (this.#request(
-      (docker, abortSignal) =>
-        docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
-      timeoutMs,
-    ) as Promise<ContainerSummary[]>);
+    const listed = await (
+      this.#request(
+        (docker, abortSignal) =>
+          docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
+        timeoutMs,
+      ) as Promise<ContainerSummary[]>
+    ).catch(async (error: unknown) => {
+      if (error instanceof DockerApiError && error.status === 500 && (await this.isPodman()))
+        return this.#listOnPodman(label, timeoutMs);
+      throw error;
+    });
     return listed.filter(({ Names }) => Names.some((name) => /^\/quorate-\d+\./.test(name)));
+  }
+
+  /**
+   * If Podman 5.8.2 is killed while it removes a container, its Docker API fails every list that
+   * would contain that container (Podman's issue 15526). Podman's own list still works, and lets the
+   * worker find the container and remove it again.
+   */
+  async #listOnPodman(label: string, timeoutMs: number): Promise<ContainerSummary[]> {
+    type Listed = Omit<ContainerSummary, 'Created'> & { readonly Created: string };
+    const query = { all: true, filters: JSON.stringify({ label: [label] }) };
+    const listed = await this.#get<Listed[]>(`${LIBPOD}/containers/json`, query, timeoutMs);
+    return listed.map(({ Id, Names, State, Created, Labels }) => ({
+      Id,
+      Names: Names.map((name) => `/${name}`),
+      State: PODMAN_STATES[State] ?? State,
+      Created: Math.floor(Date.parse(Created) / 1000),
+      Labels,
+    }));
   }
 
   async create(name: string, body: object): Promise<string> {
@@ -387,9 +418,10 @@ export class DockerClient {
   }
 
   /** `path` must have no query of its own, whose last character docker-modem would cut off. */
-  #get<Response>(path: string, query: object = {}): Promise<Response> {
-    return this.#request(async (docker) =>
-      JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
+  #get<Response>(path: string, query: object = {}, timeoutMs = TIMEOUT_MS): Promise<Response> {
+    return this.#request(
+      async (docker) => JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
+      timeoutMs,
     );
   }
 

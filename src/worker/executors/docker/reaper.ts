@@ -12,19 +12,20 @@ const GRACE_S = 5;
  * Waits for the worker to exit, which closes stdin. Unless the worker wrote a line first, it stops
  * and removes all containers whose name ends with this start of the worker. A restarted worker
  * renames those that it adopts. This is text, because the package may be gone when it runs. So it
- * repeats `DockerClient.ignoresStop`, and the marks of stop-marks.ts.
+ * repeats `DockerClient.ignoresStop`, the second list of `DockerClient.list`, and the marks of
+ * stop-marks.ts.
  */
 const SCRIPT = `
 const [title, socketPath, start, restartS, graceS] = process.argv.slice(1);
 process.title = title;
 const load = process.getBuiltinModule;
 const sleep = (seconds) => load('timers/promises').setTimeout(seconds * 1000);
-const call = (method, path) => new Promise((resolve, reject) => {
+const call = (method, path, api = '') => new Promise((resolve, reject) => {
   const signal = AbortSignal.timeout(60000);
-  load('http').request({ socketPath, method, path: '/containers/' + path, agent: false, signal }, resolve)
+  load('http').request({ socketPath, method, path: api + '/containers/' + path, agent: false, signal }, resolve)
     .on('error', reject).end();
 }).then(load('stream/consumers').text);
-const get = (path) => call('GET', path).then(JSON.parse);
+const get = (path, api) => call('GET', path, api).then(JSON.parse);
 const ignoresStop = async (id) => {
   const { Config, HostConfig } = await get(id + '/json');
   const signal = String(Config.StopSignal || 'TERM').replace(/^SIG/, '');
@@ -35,7 +36,7 @@ const ignoresStop = async (id) => {
   return HostConfig.Init && children.length > 0 && children.every((each) => BigInt('0x' + each[2]) & bit);
 };
 const remove = async ({ Id, Names, State }) => {
-  const name = Names[0].slice(1);
+  const name = Names[0].replace('/', '');
   const ignores = !name.includes('.interrupted.') && (await ignoresStop(Id).catch(() => false));
   const marked = [name.split('.')[0], ignores ? 'ignoring' : 'interrupted', start].join('.');
   const isMarked = State === 'running' && (await call('POST', name + '/rename?name=' + marked)) === '';
@@ -45,8 +46,11 @@ const remove = async ({ Id, Names, State }) => {
 process.stdin.on('data', () => process.exit()).on('close', async () => {
   await sleep(restartS);
   const filters = encodeURIComponent(JSON.stringify({ name: ['[.]' + start + '$'] }));
+  const path = 'json?all=1&filters=' + filters;
   for (let round = 0; round < 1000; round++) {
-    const list = await get('json?all=1&filters=' + filters).catch(() => null);
+    const list = await get(path)
+      .then((found) => (Array.isArray(found) ? found : get(path, '/v4.0.0/libpod')))
+      .catch(() => null);
     if (Array.isArray(list)) {
       if (list.length === 0) return;
       await Promise.allSettled(list.map(remove));

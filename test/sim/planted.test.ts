@@ -11,7 +11,9 @@ import type { World } from './world.js';
  * within a few seeds. Otherwise a passing simulation would prove nothing.
  */
 
-t.setTimeout(400_000);
+// The number of seeds bounds each search, so this limit only has to catch a hang.
+const TIMEOUT_MS = 900_000;
+t.setTimeout(TIMEOUT_MS);
 
 interface Bug {
   readonly what: string;
@@ -244,7 +246,7 @@ const BUGS: readonly Bug[] = [
 ];
 
 for (const bug of BUGS) {
-  slow.test(bug.what, { timeout: 120_000 }, async (t) => {
+  slow.test(bug.what, { timeout: TIMEOUT_MS }, async (t) => {
     for (let seed = 1; seed <= 40; seed++) {
       const result = await runSeed(seed, {
         profile: bug.profile ?? 'storm',

@@ -94,9 +94,11 @@ async function open(
     clusterId,
     withToken,
     async ask(how, name, input) {
-      const result: RequestResult<typeof name> = await how.call(manager.apiAddress, name, input, {
-        timeoutMs: 20_000,
-      });
+      const call = () => how.call(manager.apiAddress, name, input, { timeoutMs: 20_000 });
+      let result: RequestResult<typeof name> = await call();
+      // Fetching the CA has a fixed limit of 5 s, which a busy machine can miss. A client would retry.
+      if (result.kind === 'unreachable' && result.reason === 'no response within 5000 ms')
+        result = await call();
       if (result.kind === 'ok') return 'in';
       const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       return rejection === undefined

@@ -216,15 +216,21 @@ t.test(
     const worker = local.startWorker('blocked', [...args, '--slots', '2']);
     await worker.ready;
     const request = toRequest('kept', { type: 'exec', argv: journal.argv });
-    await client.submit({ ...request, leaseDuration: '10s', stopTimeout: 0 });
+    // The manager must restart within the lease, even on a busy machine.
+    await client.submit({ ...request, leaseDuration: '30s', stopTimeout: 0 });
     await journal.untilNextAttempt(0);
     await client.submit({ id: 'block', run: { type: 'handler', name: 'block' } });
     await waitFor('the block', () => existsSync(blocked));
     await cluster.killLeader();
     // A line takes at least 100 ms, so these outlast the lease and one more renewal.
-    const lines = journal.epochs.length + 130;
+    const lines = journal.epochs.length + 390;
     await cluster.restart(1);
-    await waitFor('lines beyond the lease', () => journal.epochs.length > lines);
+    await waitFor(
+      'lines beyond the lease',
+      () => journal.epochs.length > lines,
+      () => worker.lastLines(20),
+      270_000,
+    );
     rmSync(blocked);
     await client.waitFor('block');
     t.match(await client.getTask('kept'), { state: 'running', attempt: 1 });

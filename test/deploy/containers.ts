@@ -240,7 +240,7 @@ async function kubernetes(terminal: Terminal): Promise<void> {
       (output) =>
         ready(output) === 2 &&
         output.match(offered)?.length === 2 &&
-        output.match(/"exec":true/g)?.length === 1,
+        output.match(/"programs":true/g)?.length === 1,
     );
     terminal.type('kubectl exec quorate-0 -- quorate run -- true');
   };

@@ -15,7 +15,7 @@ export const QUEUES: readonly Mutant[] = [
     'the setting ordered is accepted and lost',
     'src/cluster/commands/queues.ts',
     'queue.settings = next;',
-    'queue.settings = next.ordered ? { ...next, ordered: false } : next;',
+    'queue.settings = next = next.ordered ? { ...next, ordered: false } : next;',
     sim('storm', 20, 'order'),
   ),
   mutant(

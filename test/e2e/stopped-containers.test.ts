@@ -2,9 +2,11 @@
 import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../src/model/model.js';
 import { systemClock } from '../../src/shared/clock.js';
 import { silentLogger } from '../../src/shared/logger.js';
+import { DockerClient, DockerUnavailableError } from '../../src/worker/executors/docker/client.js';
 import { ContainerExecutor } from '../../src/worker/executors/docker/executor.js';
 import { ALLOW_ALL } from '../../src/worker/executors/docker/policy.js';
 import type { RunningAttempt } from '../../src/worker/executors/executor.js';
@@ -45,6 +47,28 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
     await executor.open();
     return { executor, adopted };
   };
+
+  await t.test(
+    'a start that the engine has forgotten is not repeated',
+    { timeout: 0 },
+    async (t) => {
+      const { executor } = await open('forgotten', 'c1');
+      // This is all that the worker sees if Docker dies after the program has begun.
+      const start = mock.method(DockerClient.prototype, 'start');
+      start.mock.mockImplementationOnce(() =>
+        Promise.reject(new DockerUnavailableError('hang up')),
+      );
+      t.teardown(() => start.mock.restore());
+      const run = { type: 'container', image: IMAGE, network: 'none' } as const;
+      const assignment = { ...RUN_OPTIONS, taskId: 'once', epoch: 1, attempt: 1, run };
+      const outcome = await executor.start(assignment, createHooks()).done;
+      t.match(outcome, { state: 'released', result: { error: /may have run/ } });
+      t.notOk(outcome.rejected, 'a task that runs at most once gets no other attempt');
+      t.equal(start.mock.callCount(), 1);
+      await executor.close(() => false);
+      t.equal(engine.docker('ps', '-aq'), '');
+    },
+  );
 
   for (const [sender, start] of Object.entries({ reaper: 'a1', worker: 'a2' }))
     await t.test(`exit code 0 after the signal of the ${sender}`, { timeout: 0 }, async (t) => {

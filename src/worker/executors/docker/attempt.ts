@@ -249,7 +249,16 @@ export class ContainerAttempt implements RunningAttempt {
       state = (await docker.inspect(this.#id)).State.Status;
       this.#exitedUnobserved = state === 'exited';
     }
-    if (state === 'created' && this.#stopReason === null) await this.#prepare();
+    if (state === 'created' && this.#stopReason === null) {
+      // Docker stores a start only after the program has begun. If the engine died in between, the
+      // container looks new, and a second start would run the program twice under one epoch.
+      if (this.#mayHaveRun)
+        return createOutcome('released', {
+          ...this.#hooks.output.result(),
+          error: 'the engine stopped responding during the start, so the container may have run',
+        });
+      await this.#prepare();
+    }
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();

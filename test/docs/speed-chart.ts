@@ -131,7 +131,7 @@ const LINE = 24;
 const COLUMN = { label: 16, ours: 346, theirs: 426, ratio: WIDTH - 16 };
 const TICKS = [0.125, 0.25, 0.5, 1, 2, 4, 8];
 /** A logarithmic scale, on which half and twice the speed are equally far from the middle. */
-const x = (speed: number): number => Math.round(620 + 50 * Math.log2(speed));
+const x = (speed: number): number => Math.round(640 + 46 * Math.log2(speed));
 
 const text = (left: number, y: number, classes: string, content: string): string =>
   `<text x="${left}" y="${y}" class="${classes}">${content}</text>`;

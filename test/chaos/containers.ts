@@ -99,7 +99,7 @@ async function main(containers: number, seed: number): Promise<void> {
       if (view.state !== end && !(end === 'cancelled' && view.state === 'succeeded'))
         throw new Error(reported);
       if (view.state === 'succeeded' && !view.result?.output.endsWith(`last ${request.id}\n`))
-        throw new Error(`${request.id} lost its last line: ${view.result?.output}`);
+        throw new Error(`${request.id} lost its last line: ${JSON.stringify(view, null, 2)}`);
     }
     const epochs = readFileSync(starts, 'utf8').trim().split('\n');
     const twice = epochs.find((epoch, at) => epochs.indexOf(epoch) !== at);

@@ -38,6 +38,19 @@ export const REGISTRY = '127.0.0.1:5000';
 /** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);
 
+/**
+ * Does the work of systemd's docker.socket (sd_listen_fds(3)): it keeps the socket open, and passes
+ * the socket to a new daemon whenever the previous daemon has exited.
+ */
+const SOCKET_HOLDER = `
+  use IO::Socket::UNIX;
+  my ($path, $pidFile, @daemon) = @ARGV;
+  $^F = 3;
+  my $socket = IO::Socket::UNIX->new(Local => $path, Listen => 4096) or die $!;
+  while (fork) { wait; unlink $pidFile }
+  @ENV{'LISTEN_PID', 'LISTEN_FDS'} = ($$, 1);
+  exec @daemon`;
+
 export type EngineKind = 'docker' | 'podman';
 /** The engine of tests that name none. `TEST_ENGINE=podman` runs them on Podman. */
 export const ENGINE: EngineKind = process.env['TEST_ENGINE'] === 'podman' ? 'podman' : 'docker';
@@ -69,6 +82,7 @@ export class PrivateEngine {
 
   readonly kind: EngineKind;
   readonly #hasBridge: boolean;
+  #isSocketActivated = false;
   /** Whether the next `begin` lets Docker write iptables rules, which stay in its namespace. */
   hasFirewall = false;
   /** Podman's `firewall_driver` at the next `begin`. */
@@ -91,15 +105,18 @@ export class PrivateEngine {
 
   /**
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
-   * `hasBridge` its containers have a network, and publish their ports in its namespace.
+   * `hasBridge` its containers have a network, and publish their ports in its namespace. With
+   * `isSocketActivated`, Docker starts again by itself after `end`, and calls wait in the meantime.
    */
   static async start({
     hasBridge = false,
     hasFirewall = false,
+    isSocketActivated = false,
     kind = ENGINE,
   } = {}): Promise<PrivateEngine> {
     const engine = new PrivateEngine(kind, hasBridge);
     engine.hasFirewall = hasFirewall;
+    engine.#isSocketActivated = isSocketActivated;
     try {
       const greeting = await new Promise((resolve, reject) =>
         engine.#home.stdout
@@ -127,8 +144,11 @@ export class PrivateEngine {
       '--pidfile',
       at('pid'),
       '--host',
-      `unix://${this.socket}`,
+      this.#isSocketActivated ? 'fd://' : `unix://${this.socket}`,
     ];
+    const holder = this.#isSocketActivated
+      ? ['perl', '-e', SOCKET_HOLDER, this.socket, at('pid')]
+      : [];
     const alone = [
       `--iptables=${this.hasFirewall}`,
       '--ip6tables=false',
@@ -138,7 +158,7 @@ export class PrivateEngine {
     rmSync(at('pid'), { force: true });
     const daemon =
       this.kind === 'docker'
-        ? ['dockerd', ...places, ...alone]
+        ? [...holder, 'dockerd', ...places, ...alone]
         : configurePodman(this.folder, this.socket, this.podmanFirewall);
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
     const responses = (): Promise<boolean> =>

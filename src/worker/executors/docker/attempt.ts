@@ -47,6 +47,7 @@ import {
 } from './mounts/volume-files.js';
 import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
+import { RestartWatch } from './restart-watch.js';
 import { withMark } from './stop-marks.js';
 import { listTmpfsTargets } from '../../../model/options/engine.js';
 
@@ -69,6 +70,7 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
   readonly #output: ContainerOutput;
+  readonly #restartWatch: RestartWatch;
   readonly #volumeFiles: readonly VolumeFile[];
   /** Ends a pull, or the wait for another writer. */
   readonly #preparing = new AbortController();
@@ -119,6 +121,7 @@ export class ContainerAttempt implements RunningAttempt {
       ? []
       : findVolumeFiles(context.files, context.volumes, assignment.epoch);
     this.#output = new ContainerOutput(context.docker, hooks.output, context.clock);
+    this.#restartWatch = new RestartWatch(context.docker);
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -139,6 +142,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#preparing.abort();
     this.#timer?.cancel();
     this.#output.close();
+    this.#restartWatch.close();
   }
 
   stop(reason: StopReason, graceMs: number): void {
@@ -218,6 +222,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#finished = true;
     this.#timer?.cancel();
     this.#output.close();
+    this.#restartWatch.close();
     this.#resolve(this.#mayHaveRun ? outcome : asUnstarted(outcome));
   }
 
@@ -246,6 +251,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, isRestart } = this.#context;
     let state: ContainerState['Status'] = 'created';
     if (this.#id !== null) {
+      await this.#restartWatch.begin(this.#id);
       state = (await docker.inspect(this.#id)).State.Status;
       this.#exitedUnobserved = state === 'exited';
     }
@@ -264,6 +270,7 @@ export class ContainerAttempt implements RunningAttempt {
       return this.#stoppedOutcome();
     const { preflight } = this.#assignment;
     if (preflight) return checkCreated(docker, id, this.#run, preflight);
+    if (state === 'created') await this.#restartWatch.begin(id);
     const { copied } =
       state === 'created'
         ? await this.#output.attach(id)
@@ -284,6 +291,7 @@ export class ContainerAttempt implements RunningAttempt {
     this.#exited = true;
     await this.#drain(copied);
     const { State } = await docker.inspect(id);
+    if (!this.#exitedUnobserved) await this.#restartWatch.check();
     this.#output.checkEnd(Date.parse(State.FinishedAt));
     return this.#outcome(State);
   }

@@ -447,6 +447,15 @@ export class DockerClient {
     }
   }
 
+  /** Resolves when the container has been removed. Only Docker is asked this (restart-watch.ts). */
+  async waitForRemoval(id: string, signal: AbortSignal): Promise<void> {
+    const options = { _query: { condition: 'removed' }, _body: {} };
+    await this.#request(async (docker) => {
+      const stream = await openStream(docker, 'POST', `/containers/${id}/wait?`, options);
+      return text(addAbortSignal(signal, stream));
+    }, null);
+  }
+
   /** Sends the stop signal, then SIGKILL after `graceS` seconds. Ignores a finished container. */
   async stop(id: string, graceS: number): Promise<void> {
     await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), null).catch(

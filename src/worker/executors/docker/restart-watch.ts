@@ -1,0 +1,49 @@
+import { setImmediate } from 'node:timers/promises';
+import { type DockerClient, DockerUnavailableError } from './client.js';
+
+/**
+ * Notices a restart of Docker even if no call has failed. Under systemd, Docker's socket stays open
+ * during a restart, so a call waits until the new daemon answers it. That daemon reports a container
+ * that the restart has stopped like a container that has ended by itself, often with exit code 0
+ * (findings/docker-socket-activation.sh).
+ *
+ * The watch keeps one request open, because a request cannot outlive the daemon that accepted it.
+ * Podman needs no watch, because Podman's containers keep running when its service restarts.
+ */
+export class RestartWatch {
+  readonly #docker: DockerClient;
+  #request: { readonly aborter: AbortController; hasEnded: boolean } | null = null;
+
+  constructor(docker: DockerClient) {
+    this.#docker = docker;
+  }
+
+  /** Watches from now on, and forgets earlier restarts. Rejects with the engine's errors. */
+  async begin(containerId: string): Promise<void> {
+    this.close();
+    const request = { aborter: new AbortController(), hasEnded: false };
+    this.#request = request;
+    if (await this.#docker.isPodman()) return;
+    this.#docker.waitForRemoval(containerId, request.aborter.signal).then(
+      () => {
+        request.hasEnded = true;
+      },
+      (error: unknown) => {
+        request.hasEnded = error instanceof DockerUnavailableError;
+      },
+    );
+  }
+
+  /** Rejects with DockerUnavailableError if a response since `begin` may be from a new daemon. */
+  async check(): Promise<void> {
+    // Node.js reports a closed socket only at the end of a turn of the event loop.
+    await setImmediate();
+    await setImmediate();
+    if (this.#request?.hasEnded)
+      throw new DockerUnavailableError('the container engine has restarted');
+  }
+
+  close(): void {
+    this.#request?.aborter.abort();
+  }
+}

@@ -4,6 +4,7 @@
  * bytes written to disk, and submit to start on new managers. Windows are interleaved and start on
  * an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm 1] [--seconds 2] [--only
  * TEXT,TEXT] [--managers 3,1] [--no-tls] [--slow-syncs] [--base CLONE] [--profile FOLDER]`
+ * With `--no-peers`, every row is compared with the build in `--base` instead of BullMQ.
  */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -29,6 +30,7 @@ const { values } = parseArgs({
     only: { type: 'string', default: '' },
     managers: { type: 'string', default: '3,1' },
     base: { type: 'string' },
+    'no-peers': { type: 'boolean', default: false },
     'no-tls': { type: 'boolean', default: false },
     'slow-syncs': { type: 'boolean', default: false },
     profile: { type: 'string' },
@@ -37,6 +39,7 @@ const { values } = parseArgs({
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const seconds = Number(values.seconds);
+const hasPeers = !values['no-peers'];
 const sizes = values.managers.split(',').map(Number);
 const isWanted = (row: string): boolean =>
   values.only.split(',').some((text) => row.includes(text));
@@ -47,7 +50,7 @@ const SYNC_DELAY_MS = 2;
 /** A manager writes its state at the latest after this time. */
 const STATE_WRITE_MS = 1500;
 const PICKUP = "submit to start in the managers' first minute, ms";
-/** The only window that the other build runs. */
+/** The only window that the other build runs beside BullMQ. */
 const BASE_ROW = 'tasks/s, 128 KiB';
 /** Small tasks come first: V8 compiles after a number of calls, which large ones take long to reach. */
 const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
@@ -101,16 +104,17 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
   };
 }
 
-const isBase = ({ name }: System): boolean => name.startsWith('base');
+const isOnlyForCosts = ({ name }: System): boolean => hasPeers && name.startsWith('base');
 
 async function startSystems(): Promise<System[]> {
   const systems: System[] = [];
   for (const managers of sizes) {
     systems.push(await startQuorate(managers, ''));
     if (!values['no-tls']) systems.push(await startQuorate(managers, 'TLS'));
-    if (values.base !== undefined && isWanted(BASE_ROW))
+    if (values.base !== undefined && (!hasPeers || isWanted(BASE_ROW)))
       systems.push(await startQuorate(managers, 'base'));
   }
+  if (!hasPeers) return systems;
   const redis = peersInstalled() ? await startRedis() : null;
   if (redis === null) {
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
@@ -164,7 +168,7 @@ async function measureRates(systems: readonly System[]): Promise<void> {
     if (!isWanted(row)) continue;
     const size = window.type === 'run' ? row.replace('/s', '') : `${window.inputBytes / KIB} KiB`;
     for (const { round, system, index } of interleave(systems, 1 - warm)) {
-      if (isBase(system) && row !== BASE_ROW) continue;
+      if (isOnlyForCosts(system) && row !== BASE_ROW) continue;
       progress(`${row}, round ${round}/${rounds}: ${system.name}`);
       const tag = `${window.type}-${window.inputBytes}-${window.callers}-${round}`;
       const pid = await system.findLeader();
@@ -173,7 +177,7 @@ async function measureRates(systems: readonly System[]): Promise<void> {
       // The state and the tables that a window causes are written after it.
       await Promise.all([atRest(), sleep(before === null ? 0 : STATE_WRITE_MS)]);
       if (round <= 0) continue;
-      if (!isBase(system)) record(row, system, completed.tasks / completed.seconds);
+      if (!isOnlyForCosts(system)) record(row, system, completed.tasks / completed.seconds);
       if (before === null) continue;
       const usedMs = cpuMs(before.pid) - before.cpuMs;
       record(`the leader's CPU µs per task, ${size}`, system, (1000 * usedMs) / completed.tasks);
@@ -188,7 +192,7 @@ async function measureRates(systems: readonly System[]): Promise<void> {
 if (values['slow-syncs']) delaySyncs(SYNC_DELAY_MS);
 const systems = await startSystems();
 try {
-  if (isWanted(PICKUP)) await measurePickup(systems.filter((system) => !isBase(system)));
+  if (isWanted(PICKUP)) await measurePickup(systems.filter((system) => !isOnlyForCosts(system)));
   await measureRates(systems);
 } finally {
   progress('');
@@ -214,17 +218,17 @@ const tabulate = (managers: number) =>
   });
 for (const managers of sizes)
   printTable(
-    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, beside BullMQ; CPU and disk beside the base`,
+    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, ${hasPeers ? 'beside BullMQ; CPU and disk ' : ''}beside the base`,
     ['', ...COLUMNS],
     tabulate(managers).map(({ row, cells }) => [
       row,
       ...cells.map((cell) => (cell ? spread(cell) : '')),
     ]),
   );
-if (values['slow-syncs']) {
+if (hasPeers && values['slow-syncs']) {
   if (sizes.includes(3) && Object.keys(WINDOWS).every(isWanted))
     writeResult('slow-syncs', { rounds, warm, seconds, columns: COLUMNS, results: tabulate(3) });
-} else if (values.only === '' && values.managers === '3,1') {
+} else if (hasPeers && values.only === '' && values.managers === '3,1') {
   const [results, oneManager] = sizes.map(tabulate);
   writeResult('payloads', { rounds, warm, seconds, columns: COLUMNS, results, oneManager });
 }

@@ -170,4 +170,6 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     await Promise.all([deployed, visitor]);
     t.equal(await visit(), second);
     t.same([...responses], [first, second], 'no request has failed during the deploy');
+    if (!t.passing())
+      process.stderr.write(`${log}\n${await run('quorate services traefik.proxy')}`);
   });

@@ -14,7 +14,9 @@ import { SimRandom } from '../sim/random.js';
  * `node dist/test/chaos/containers.js [containers] [seed]`
  */
 
+/** The run fails if no task finishes for this long. */
 const WAIT_MS = 600_000;
+const TASKS_BETWEEN_FAULTS = 6;
 const NODE = 'containers';
 const FAULTS = [
   'workerIsKilled',
@@ -60,8 +62,15 @@ async function main(containers: number, seed: number): Promise<void> {
           await client.cancel(request.id);
         }),
     );
+    let finished = 0;
+    let lastFinishedMs = systemClock.nowMs();
     const ends = Promise.all(
-      plans.map(({ request }) => client.waitFor(request.id, { timeout: WAIT_MS })),
+      plans.map(async ({ request }) => {
+        const view = await client.waitFor(request.id);
+        finished++;
+        lastFinishedMs = systemClock.nowMs();
+        return view;
+      }),
     ).finally(() => {
       over = true;
     });
@@ -69,6 +78,14 @@ async function main(containers: number, seed: number): Promise<void> {
     for (const each of [cancelled, ends]) each.catch(() => {});
     const met = new Map<string, number>();
     while (!over) {
+      // On a slow machine, faults that only follow the clock would interrupt every container. So
+      // half of the faults first wait until some more tasks have finished.
+      const goal = finished + (random.fraction() < 0.5 ? TASKS_BETWEEN_FAULTS : 0);
+      while (!over && finished < goal) {
+        if (systemClock.nowMs() - lastFinishedMs > WAIT_MS)
+          throw new Error(`only ${finished} of ${containers} tasks have finished`);
+        await sleep(systemClock, 100);
+      }
       await Promise.race([ends, sleep(systemClock, 1000 + random.fraction() * 5000)]);
       if (over) break;
       const fault = FAULTS[

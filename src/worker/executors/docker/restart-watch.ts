@@ -1,4 +1,4 @@
-import { setImmediate } from 'node:timers/promises';
+import { sleep, systemClock } from '../../../shared/clock.js';
 import { type DockerClient, DockerUnavailableError } from './client.js';
 
 /**
@@ -36,9 +36,8 @@ export class RestartWatch {
 
   /** Rejects with DockerUnavailableError if a response since `begin` may be from a new daemon. */
   async check(): Promise<void> {
-    // Node.js reports a closed socket only at the end of a turn of the event loop.
-    await setImmediate();
-    await setImmediate();
+    // Node.js reports a closed socket only at the end of a turn of the event loop, before timers.
+    await sleep(systemClock, 1);
     if (this.#request?.hasEnded)
       throw new DockerUnavailableError('the container engine has restarted');
   }

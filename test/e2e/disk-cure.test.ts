@@ -10,7 +10,7 @@ import t, { type Test } from '../exact-tap.js';
 import type { Child } from '../../src/cli/lib/children.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import { getDiskThresholds } from '../../src/manager/shared/disk-space.js';
-import { TestCluster, waitFor } from './cluster.js';
+import { TestCluster, WAIT_MS, waitFor } from './cluster.js';
 import { submitUntil } from './fill.js';
 import { enterMountNamespace } from './mounts.js';
 
@@ -18,6 +18,8 @@ const DISK_MIB = Number(process.env.DISK_MIB ?? 400);
 const MANAGERS = Number(process.env.MANAGERS ?? 3);
 /** How much of each disk other files take from the start, which shortens a run on a large one. */
 const OTHER_MIB = Number(process.env.OTHER_MIB ?? 0);
+/** A compaction, or a follower that catches up, takes longer the more data there is. */
+const TIME_SCALE = Math.ceil(DISK_MIB / 1024);
 const mayMount =
   spawnSync('unshare', ['--mount', 'sh', '-c', 'losetup --find && mkfs.ext4 -V']).status === 0;
 
@@ -62,16 +64,16 @@ async function cure(t: Test): Promise<void> {
   const freeAtStart = getSpace(disks[0] as string).freeBytes;
   const free = (): string =>
     `free MiB: ${disks.map((disk) => Math.round(getSpace(disk).freeBytes / 2 ** 20))}`;
+  const waitForDisks = <T>(what: string, look: Parameters<typeof waitFor<T>>[1]) =>
+    waitFor(what, look, free, WAIT_MS * TIME_SCALE);
   const step = async (...args: string[]): Promise<void> => {
-    const { code, stderr } = await cluster.cli(...args);
+    const { code, stderr } = await cluster.cli(...args, '--request-timeout', `${30 * TIME_SCALE}s`);
     local.assertNobodyDied();
     t.equal(code, 0, `${args.join(' ')}; ${free()}`, { stderr });
   };
   const submit = () =>
-    waitFor(
-      'a submit to be accepted',
-      () => client.submit(task()).catch(() => void local.assertNobodyDied()),
-      free,
+    waitForDisks('a submit to be accepted', () =>
+      client.submit(task()).catch(() => void local.assertNobodyDied()),
     );
   const cancel = () => step('cancel', '--state', 'pending');
   const fill = async (): Promise<void> => {
@@ -88,17 +90,15 @@ async function cure(t: Test): Promise<void> {
     }
   };
   const reclaimed = (share: number) =>
-    waitFor(
-      'the space to be reclaimed',
-      () => disks.every((disk) => getSpace(disk).freeBytes > share * freeAtStart),
-      free,
+    waitForDisks('the space to be reclaimed', () =>
+      disks.every((disk) => getSpace(disk).freeBytes > share * freeAtStart),
     );
   const recover = async (): Promise<void> => {
     await cancel();
     await step('purge', '--older-than', '0');
     const isFree = (disk: string): boolean =>
       getSpace(disk).freeBytes > getDiskThresholds(getSpace(disk).sizeBytes).short;
-    await waitFor('free space', () => disks.every(isFree), free);
+    await waitForDisks('free space', () => disks.every(isFree));
     const { id } = await submit();
     t.match(await client.getTask(id), { state: 'pending' }, free());
     local.assertNobodyDied();

@@ -25,7 +25,8 @@ services:
     entrypoint: []
     run: [sh, /etc/traefik/start.sh]
     beforeRollout: { run: [sh, /etc/traefik/check-access.sh], timeout: 5m }
-    healthCheck: { run: [sh, /etc/traefik/check-health.sh] }
+    # Replacing Traefik interrupts every site, so a Traefik that is merely busy must pass its check.
+    healthCheck: { run: [sh, /etc/traefik/check-health.sh], timeout: 10s }
     # No load balancer must notice its stop.
     shutdownDelay: 0s
     update: { minHealthyTime: 1s }

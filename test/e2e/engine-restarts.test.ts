@@ -6,12 +6,9 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../src/model/model.js';
-import { systemClock } from '../../src/shared/clock.js';
-import { silentLogger } from '../../src/shared/logger.js';
 import { DockerClient } from '../../src/worker/executors/docker/client.js';
-import { ContainerExecutor } from '../../src/worker/executors/docker/executor.js';
-import { ALLOW_ALL } from '../../src/worker/executors/docker/policy.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
+import { createExecutor } from '../engine/executor.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t from '../exact-tap.js';
 import { temporary, waitFor } from './cluster.js';
@@ -24,19 +21,7 @@ const skip = PrivateEngine.missing('docker') ?? false;
 t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ kind: 'docker', isSocketActivated: true });
   const source = temporary(t);
-  const executor = new ContainerExecutor({
-    socket: engine.socket,
-    policy: ALLOW_ALL,
-    imageRetentionMs: 0,
-    limits: { maxMemoryMiB: 64, maxProcesses: 64 },
-    hasGpus: () => false,
-    worker: { key: 'k', start: 'a1', isStored: true, hostsDir: null, nodeId: 'n', cluster: null },
-    isNeeded: () => true,
-    onAdopted() {},
-    onChange() {},
-    clock: systemClock,
-    logger: silentLogger,
-  });
+  const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' });
   t.teardown(() => executor.close(() => false).finally(() => engine.close()));
   await executor.open();
 
@@ -86,8 +71,12 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
   });
 
   await t.test('the next job succeeds with its exact output', { timeout: 0 }, async (t) => {
+    const watch = mock.method(DockerClient.prototype, 'waitForRemoval');
+    t.teardown(() => watch.mock.restore());
     const job = await startJob('next', EXITS_CLEANLY);
     writeFileSync(join(source, 'go'), '');
     t.match(await job.done, { state: 'succeeded', result: { output: /^complete\n$/ } });
+    const areClosed = watch.mock.calls.map(({ arguments: [, signal] }) => signal?.aborted);
+    t.same(areClosed, [true], 'the connection that watched for a restart is closed');
   });
 });

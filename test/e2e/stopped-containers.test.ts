@@ -4,13 +4,10 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { RUN_OPTIONS } from '../../src/model/model.js';
-import { systemClock } from '../../src/shared/clock.js';
-import { silentLogger } from '../../src/shared/logger.js';
 import { DockerClient, DockerUnavailableError } from '../../src/worker/executors/docker/client.js';
-import { ContainerExecutor } from '../../src/worker/executors/docker/executor.js';
-import { ALLOW_ALL } from '../../src/worker/executors/docker/policy.js';
 import type { RunningAttempt } from '../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
+import { createExecutor } from '../engine/executor.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t from '../exact-tap.js';
 import { temporary, TestCluster, WAIT_MS, waitFor } from './cluster.js';
@@ -31,18 +28,8 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
   /** The executor of one start of a worker, and the attempts that it has adopted. */
   const open = async (key: string, start: string) => {
     const adopted: RunningAttempt[] = [];
-    const executor: ContainerExecutor = new ContainerExecutor({
-      socket: engine.socket,
-      policy: ALLOW_ALL,
-      imageRetentionMs: 0,
-      limits: { maxMemoryMiB: 64, maxProcesses: 64 },
-      hasGpus: () => false,
-      worker: { key, start, isStored: true, hostsDir: null, nodeId: 'n', cluster: null },
-      isNeeded: () => true,
-      onAdopted: ({ assignment }) => adopted.push(executor.start(assignment, createHooks())),
-      onChange() {},
-      clock: systemClock,
-      logger: silentLogger,
+    const executor = createExecutor(engine.socket, { key, start }, ({ assignment }) => {
+      adopted.push(executor.start(assignment, createHooks()));
     });
     await executor.open();
     return { executor, adopted };

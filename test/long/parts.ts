@@ -178,6 +178,7 @@ export const PARTS: readonly Part[] = [
   onPodman('podman-more', [
     'contract',
     'stopped-containers',
+    'health-commands',
     'exclusive',
     'exec',
     'service-config',

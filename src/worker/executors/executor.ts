@@ -117,10 +117,14 @@ export interface HistoryPort {
   watchClosing(listener: () => void): void;
 }
 
-/** Runs a health check beside an attempt. `error` is null if it has succeeded. */
+/**
+ * Runs a health check beside an attempt. `error` is null if the check has succeeded. The runner calls
+ * `onStarted` when it sees that the command has begun, unless the command has already ended by then.
+ */
 export type CommandRunner = (
   argv: readonly string[],
   signal: AbortSignal,
+  onStarted: () => void,
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
 /** The container of an instance. */

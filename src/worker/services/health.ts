@@ -1,5 +1,5 @@
 import { pause } from '../../client/retry.js';
-import type { Clock } from '../../shared/clock.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
@@ -26,6 +26,11 @@ export interface CheckTarget {
 
 /** A starting instance is checked at least this often, so that a rollout does not wait for it. */
 const STARTING_INTERVAL_MS = 500;
+/**
+ * How long a container engine may take to start a check's command. A busy engine needs seconds,
+ * which say nothing about the instance, so the check's own timeout begins only afterwards.
+ */
+const ENGINE_START_MS = 30_000;
 
 /** The service's own check, else its image's, else TCP on its first TCP port. */
 function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
@@ -78,21 +83,30 @@ async function checkInTime(
   const { clock } = target;
   const ending = new AbortController();
   const { signal } = ending;
+  let timer: Timer | undefined;
+  const failAfter = (ms: number, problem: string): void => {
+    timer?.cancel();
+    timer = clock.after(ms, () => ending.abort(new Error(problem)));
+  };
+  const beginTimeout = (): void =>
+    failAfter(check.timeout, `no response within ${check.timeout} ms`);
   const send = async (): Promise<string | null> => {
     if (check.type === 'command') {
-      const { error, output } = await target.runCommand(check.argv, signal);
+      const startMs = Math.max(ENGINE_START_MS, check.timeout);
+      failAfter(startMs, `the container engine did not start the check within ${startMs / 1000} s`);
+      const { error, output } = await target.runCommand(check.argv, signal, beginTimeout);
       return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
     }
+    beginTimeout();
     const endpoint = target.getEndpoint(check.port);
     return check.type === 'http'
       ? checkHttp(endpoint, check, signal)
       : checkTcp(endpoint, target.isPublished && typeof check.port === 'string', clock, signal);
   };
   const abort = (): void => ending.abort();
-  const timer = clock.after(check.timeout, abort);
   target.signal.addEventListener('abort', abort);
   const problem = await send().catch((error: Error) => error.message);
-  timer.cancel();
+  timer?.cancel();
   target.signal.removeEventListener('abort', abort);
-  return problem !== null && signal.aborted ? `no response within ${check.timeout} ms` : problem;
+  return problem !== null && signal.aborted ? (signal.reason as Error).message : problem;
 }

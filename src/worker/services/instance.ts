@@ -343,12 +343,14 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     { lease: _, ...resources }: AttemptResources,
     argv: readonly string[],
     signal: AbortSignal,
+    onStarted: () => void,
   ): ReturnType<CommandRunner> {
     const { assignment: own, executor } = this.#launch;
     const assignment = { ...own, run: { ...own.run, argv } as Assignment['run'] };
     const hooks = { progress() {}, output: new AttemptOutput(assignment, null) };
     const check = executor.start(assignment, hooks, { ...resources, isCheck: true });
     signal.addEventListener('abort', () => check.stop('timeout', 0));
+    onStarted();
     const { state, result } = await check.done;
     return { error: state === 'succeeded' ? null : (result.error ?? state), output: result.output };
   }

@@ -410,7 +410,7 @@ export class ContainerAttempt implements RunningAttempt {
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
     onStarted({
-      exec: (argv, signal) => docker.exec(id, argv.map(this.#context.fill), signal),
+      exec: (argv, ...rest) => docker.exec(id, argv.map(this.#context.fill), ...rest),
       address,
       setHealthy: (isHealthy) => network?.setHealthy(isHealthy ? address : null),
       imageDigest: findDigest(this.#run.image, image),

@@ -17,6 +17,7 @@ import type { TerminalSize } from '../../../protocol/schemas/exec.js';
 import { splitImageName } from '../../../protocol/image-name.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
+import { runCheckCommand } from './check-command.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
 import type { WallTime } from '../../../model/time.js';
 
@@ -171,7 +172,6 @@ const PODMAN_STATES: Record<string, ContainerState['Status']> = {
 };
 const UNMOUNT_MS = 5000;
 const UNMOUNT_POLL_MS = 50;
-const MAX_EXEC_CHARS = 65_536;
 const MAX_LINE_BYTES = 16 << 20;
 
 /** A client for Docker or Podman. Methods reject with DockerApiError or DockerUnavailableError. */
@@ -483,23 +483,9 @@ export class DockerClient {
     );
   }
 
-  /** Runs a command in a container. The engine cannot kill it: `signal` only ends the wait. */
-  async exec(id: string, argv: readonly string[], signal: AbortSignal): ReturnType<CommandRunner> {
-    const options = { Cmd: [...argv], AttachStdout: true, AttachStderr: true, Tty: true };
-    return this.#request(async (docker) => {
-      const exec = await docker.getContainer(id).exec({ ...options, abortSignal: signal });
-      let output = '';
-      const stream = await exec.start({ Tty: true, abortSignal: signal });
-      for await (const chunk of addAbortSignal(signal, stream))
-        output = `${output}${chunk}`.slice(-MAX_EXEC_CHARS);
-      let state = await exec.inspect({ abortSignal: signal });
-      // The output can end before the engine has the exit code.
-      while (state.Running) {
-        await sleep(systemClock, 20);
-        state = await exec.inspect({ abortSignal: signal });
-      }
-      return { error: state.ExitCode === 0 ? null : `exited with code ${state.ExitCode}`, output };
-    }, null);
+  /** Runs a health check in a container. */
+  exec(id: string, ...check: Parameters<CommandRunner>): ReturnType<CommandRunner> {
+    return this.#request((docker) => runCheckCommand(docker.getContainer(id), ...check), null);
   }
 
   /** Prepares a command in a container, and returns its id. command.ts starts it. */

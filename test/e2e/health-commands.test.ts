@@ -5,6 +5,7 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { DockerClient } from '../../src/worker/executors/docker/client.js';
+import type { CommandRunner } from '../../src/worker/executors/executor.js';
 import { watchHealth } from '../../src/worker/services/health.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import t, { type Test } from '../exact-tap.js';
@@ -23,6 +24,9 @@ esac
 PATH='${process.env['PATH']}' exec runc "$@"
 `;
 
+const untilStarted = (clock: ManualClock) =>
+  waitFor('the start', () => clock.nextDueMs === clock.nowMs() + TIMING.timeout);
+
 t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const folder = temporary(t);
   writeFileSync(join(folder, 'runc'), SLOW_RUNC, { mode: 0o755 });
@@ -33,7 +37,11 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
   const id = engine.docker('run', '--detach', '--network', 'none', IMAGE, 'sleep', '999');
 
   /** Begins one check of an instance that has been running for a long time. */
-  const beginCheck = (t: Test, script: string) => {
+  const beginCheck = (
+    t: Test,
+    script: string,
+    runCommand: CommandRunner = (...rest) => docker.exec(id, ...rest),
+  ) => {
     const clock = new ManualClock();
     const ending = new AbortController();
     t.teardown(() => ending.abort());
@@ -53,7 +61,7 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
       isPublished: false,
       clock,
       signal: ending.signal,
-      runCommand: (...rest) => docker.exec(id, ...rest),
+      runCommand,
       getEndpoint: () => ({ host: 'unused', port: 0 }),
       report(health, message) {
         verdict = message ?? health;
@@ -69,24 +77,10 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
     return { ...check, release: () => rmSync(join(folder, 'hold')) };
   };
 
-  await t.test('a command that fails is reported with its output', { timeout: 0 }, async (t) => {
-    const { clock, untilVerdict } = beginCheck(t, 'echo no database; exit 3');
-    t.equal(await untilVerdict(), 'sh: exited with code 3: no database');
-    t.equal(clock.pending, 1, 'only the timer for the next check is left');
-  });
-
-  for (const script of ['sleep 999', 'exec sleep 999 <&- >&- 2>&-'])
-    await t.test(`a command that hangs times out: ${script}`, { timeout: 0 }, async (t) => {
-      const { clock, untilVerdict } = beginCheck(t, script);
-      await waitFor('the start', () => clock.nextDueMs === clock.nowMs() + TIMING.timeout);
-      await clock.advance(TIMING.timeout);
-      t.equal(await untilVerdict(), 'no response within 2000 ms');
-    });
-
   const skip = engine.kind !== 'docker' && 'it runs with the other TEST_ENGINE';
   await t.test('a slow engine does not fail the check', { skip, timeout: 0 }, async (t) => {
     const { clock, release, untilVerdict } = await beginHeldCheck(t);
-    await clock.advance(29_999);
+    await clock.advance(31_999);
     release();
     t.equal(await untilVerdict(), 'healthy');
   });
@@ -96,9 +90,50 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
     { skip, timeout: 0 },
     async (t) => {
       const { clock, release, untilVerdict } = await beginHeldCheck(t);
-      await clock.advance(30_000);
-      t.equal(await untilVerdict(), 'the container engine did not start the check within 30 s');
+      await clock.advance(32_000);
+      t.equal(await untilVerdict(), 'the container engine did not complete the check within 32 s');
       release();
     },
   );
+
+  await t.test('a command that fails is reported with its output', { timeout: 0 }, async (t) => {
+    const { clock, untilVerdict } = beginCheck(t, 'echo no database; exit 3');
+    t.equal(await untilVerdict(), 'sh: exited with code 3: no database');
+    t.equal(clock.pending, 1, 'only the timer for the next check is left');
+  });
+
+  for (const script of ['sleep 999', 'exec sleep 999 <&- >&- 2>&-'])
+    await t.test(`a command that hangs times out: ${script}`, { timeout: 0 }, async (t) => {
+      const { clock, untilVerdict } = beginCheck(t, script);
+      await untilStarted(clock);
+      await clock.advance(TIMING.timeout);
+      t.equal(await untilVerdict(), 'no response within 2000 ms');
+    });
+
+  await t.test('an exit that is reported late still counts', { timeout: 0 }, async (t) => {
+    let report: (() => void) | undefined;
+    let look: Promise<boolean> | undefined;
+    const reportLate: CommandRunner = async (argv, signal, onStarted) => {
+      const result = await docker.exec(id, argv, signal, (isRunning) =>
+        onStarted(() => {
+          look = isRunning();
+          return look;
+        }),
+      );
+      await new Promise<void>((resolve) => {
+        report = resolve;
+      });
+      signal.throwIfAborted();
+      return result;
+    };
+    const script = 'until [ -e /tmp/go ]; do sleep 0.1; done';
+    const { clock, untilVerdict } = beginCheck(t, script, reportLate);
+    await untilStarted(clock);
+    engine.docker('exec', id, 'touch', '/tmp/go');
+    await waitFor('the exit', () => report !== undefined);
+    await clock.advance(TIMING.timeout);
+    t.equal(await look, false, 'at the timeout, the engine says that the command has ended');
+    report?.();
+    t.equal(await untilVerdict(), 'healthy');
+  });
 });

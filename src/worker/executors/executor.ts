@@ -120,11 +120,12 @@ export interface HistoryPort {
 /**
  * Runs a health check beside an attempt. `error` is null if the check has succeeded. The runner calls
  * `onStarted` when it sees that the command has begun, unless the command has already ended by then.
+ * `isRunning` looks whether the command is still running, and never rejects.
  */
 export type CommandRunner = (
   argv: readonly string[],
   signal: AbortSignal,
-  onStarted: () => void,
+  onStarted: (isRunning: () => Promise<boolean>) => void,
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
 /** The container of an instance. */

@@ -27,10 +27,10 @@ export interface CheckTarget {
 /** A starting instance is checked at least this often, so that a rollout does not wait for it. */
 const STARTING_INTERVAL_MS = 500;
 /**
- * How long a container engine may take to start a check's command. A busy engine needs seconds,
- * which say nothing about the instance, so the check's own timeout begins only afterwards.
+ * How long a container engine may take to start a check's command and to report its exit. A busy
+ * engine needs seconds, which say nothing about the instance, and so are not part of the timeout.
  */
-const ENGINE_START_MS = 30_000;
+const ENGINE_DELAY_MS = 30_000;
 
 /** The service's own check, else its image's, else TCP on its first TCP port. */
 function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
@@ -83,21 +83,23 @@ async function checkInTime(
   const { clock } = target;
   const ending = new AbortController();
   const { signal } = ending;
-  let timer: Timer | undefined;
-  const failAfter = (ms: number, problem: string): void => {
-    timer?.cancel();
-    timer = clock.after(ms, () => ending.abort(new Error(problem)));
-  };
-  const beginTimeout = (): void =>
-    failAfter(check.timeout, `no response within ${check.timeout} ms`);
+  const timers: Timer[] = [];
+  const fail = (problem: string): void => ending.abort(new Error(problem));
+  const timeOut = (): void => fail(`no response within ${check.timeout} ms`);
   const send = async (): Promise<string | null> => {
     if (check.type === 'command') {
-      const startMs = Math.max(ENGINE_START_MS, check.timeout);
-      failAfter(startMs, `the container engine did not start the check within ${startMs / 1000} s`);
-      const { error, output } = await target.runCommand(check.argv, signal, beginTimeout);
+      const limitMs = check.timeout + ENGINE_DELAY_MS;
+      const engineProblem = `the container engine did not complete the check within ${limitMs / 1000} s`;
+      timers.push(clock.after(limitMs, () => fail(engineProblem)));
+      const { error, output } = await target.runCommand(check.argv, signal, (isRunning) => {
+        const timeOutIfRunning = async (): Promise<void> => {
+          if (await isRunning()) timeOut();
+        };
+        timers.push(clock.after(check.timeout, () => void timeOutIfRunning()));
+      });
       return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
     }
-    beginTimeout();
+    timers.push(clock.after(check.timeout, timeOut));
     const endpoint = target.getEndpoint(check.port);
     return check.type === 'http'
       ? checkHttp(endpoint, check, signal)
@@ -106,7 +108,7 @@ async function checkInTime(
   const abort = (): void => ending.abort();
   target.signal.addEventListener('abort', abort);
   const problem = await send().catch((error: Error) => error.message);
-  timer?.cancel();
+  for (const timer of timers) timer.cancel();
   target.signal.removeEventListener('abort', abort);
   return problem !== null && signal.aborted ? (signal.reason as Error).message : problem;
 }

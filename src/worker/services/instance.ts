@@ -341,16 +341,15 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   /** Runs a check as the instance's user, with its environment and limits. */
   async #runProgram(
     { lease: _, ...resources }: AttemptResources,
-    argv: readonly string[],
-    signal: AbortSignal,
-    onStarted: () => void,
+    ...[argv, signal, onStarted]: Parameters<CommandRunner>
   ): ReturnType<CommandRunner> {
     const { assignment: own, executor } = this.#launch;
     const assignment = { ...own, run: { ...own.run, argv } as Assignment['run'] };
     const hooks = { progress() {}, output: new AttemptOutput(assignment, null) };
     const check = executor.start(assignment, hooks, { ...resources, isCheck: true });
     signal.addEventListener('abort', () => check.stop('timeout', 0));
-    onStarted();
+    // The exit of a program is seen without delay, so a check that is not done is still running.
+    onStarted(async () => true);
     const { state, result } = await check.done;
     return { error: state === 'succeeded' ? null : (result.error ?? state), output: result.output };
   }

@@ -18,14 +18,18 @@ export async function runCheckCommand(
   const inspect = () => exec.inspect({ abortSignal: signal });
 
   // Docker accepts the start before the command exists. Only a process ID shows that it has begun.
+  const isRunning = (): Promise<boolean> =>
+    inspect().then(
+      ({ Running, Pid }) => Running && Pid > 0,
+      () => false,
+    );
   let hasEnded = false;
   const watchStart = async (): Promise<void> => {
     do await sleep(systemClock, START_POLL_MS);
-    while (!hasEnded && !(await inspect()).Pid);
-    if (!hasEnded) onStarted();
+    while (!hasEnded && !(await isRunning()));
+    if (!hasEnded) onStarted(isRunning);
   };
-  // If the engine has failed, the calls below fail too, and report the error.
-  watchStart().catch(() => {});
+  void watchStart();
 
   try {
     let output = '';

@@ -258,7 +258,7 @@ export class TestCluster {
    * Starts a killed manager again on its own data and waits until it has applied what was committed
    * by then.
    */
-  async restart(serverId: number): Promise<void> {
+  async restart(serverId: number, withinMs = WAIT_MS): Promise<void> {
     await this.local.startManager(serverId).ready;
     const { revision } = await waitFor('a leader', () => this.local.view());
     let last = 'it never answered';
@@ -272,6 +272,7 @@ export class TestCluster {
         return view !== null && view.revision >= revision;
       },
       () => last,
+      withinMs,
     );
   }
 

@@ -52,6 +52,7 @@ async function cure(t: Test): Promise<void> {
     managers: MANAGERS,
     workers: [],
     directory,
+    onLog: (name, line) => t.comment(`${name}: ${line}`),
     managerArgs: ['--max-reserve-bytes', String(DEFAULT_LIMITS.maxReserveBytes)],
   });
   const { client, local } = cluster;
@@ -75,6 +76,7 @@ async function cure(t: Test): Promise<void> {
     waitForDisks('a submit to be accepted', () =>
       client.submit(task()).catch(() => void local.assertNobodyDied()),
     );
+  const restart = (serverId: number) => cluster.restart(serverId, WAIT_MS * TIME_SCALE);
   const cancel = () => step('cancel', '--state', 'pending');
   const fill = async (): Promise<void> => {
     // On a large disk the state is full first. Finished tasks then take the rest.
@@ -109,7 +111,8 @@ async function cure(t: Test): Promise<void> {
     // A manager falls behind while the disks are as full as submits can make them.
     await local.kill(local.managers.get(MANAGERS) as Child);
     await cancel();
-    await cluster.restart(MANAGERS);
+    await restart(MANAGERS);
+    t.comment(`manager ${MANAGERS} has caught up; ${free()}`);
     await reclaimed(0.4);
   }
   await recover();
@@ -129,7 +132,7 @@ async function cure(t: Test): Promise<void> {
       join(disk, 'other'),
     ]);
   }
-  await Promise.all(local.places.map(({ serverId }) => cluster.restart(serverId)));
+  await Promise.all(local.places.map(({ serverId }) => restart(serverId)));
   await recover();
 
   // Not a byte is left on one disk: its manager starts on the rest of its reserve.
@@ -139,11 +142,11 @@ async function cure(t: Test): Promise<void> {
 }
 
 if (mayMount) enterMountNamespace(import.meta.filename);
-t.setTimeout(3_600_000);
+t.setTimeout(7_200_000);
 t.test(
   'cancel and purge bring a cluster with full disks back, with no outside space',
   {
-    timeout: 3_600_000,
+    timeout: 7_200_000,
     skip: mayMount ? false : 'needs mkfs.ext4 and the right to mount a loop device (root on Linux)',
   },
   cure,

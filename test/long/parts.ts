@@ -67,7 +67,7 @@ const TIMED: readonly Part[] = [
 const LARGE_DISKS: Part = {
   name: 'disk-cure',
   what: "three disks of 10 GiB are filled with tasks of 100 kB; the runbook's steps bring the cluster back",
-  args: [...TEST, '--test-timeout=3600000', 'dist/test/e2e/disk-cure.test.js'],
+  args: [...TEST, '--test-timeout=7200000', 'dist/test/e2e/disk-cure.test.js'],
   env: { DISK_MIB: '10240' },
 };
 

@@ -2,9 +2,11 @@
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
+import { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
+import { inspect } from 'node:util';
 import t from '../../exact-tap.js';
 import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/shared/logger.js';
@@ -273,6 +275,28 @@ t.test(
     await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
   },
 );
+
+// docker-modem 5.0.7 describes its agent to any depth for its debug log, even if that log is off.
+t.test('a call to the engine does no work for the other open connections', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-engine-'));
+  const server = createServer((request, response) => {
+    if (request.url?.endsWith('/kill')) response.writeHead(204).end();
+  }).listen(join(folder, 'socket'));
+  await once(server, 'listening');
+  const engine = new DockerClient(join(folder, 'socket'));
+  let formatted = 0;
+  Object.assign(Socket.prototype, { [inspect.custom]: () => `socket ${++formatted}` });
+  t.teardown(() => {
+    Reflect.deleteProperty(Socket.prototype, inspect.custom);
+    engine.close();
+    server.close();
+    rmSync(folder, { recursive: true });
+  });
+  engine.wait('a').catch(() => {});
+  await once(server, 'request');
+  await engine.kill('b');
+  t.equal(formatted, 0);
+});
 
 t.test('long output that arrives late is marked, because Docker may drop its end', async (t) => {
   const isMarked = async (bytes: number, lagMs: number): Promise<boolean> => {

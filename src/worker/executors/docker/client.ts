@@ -3,7 +3,7 @@ import { Agent } from 'node:http';
 import { join } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
-import { promisify } from 'node:util';
+import { inspect, promisify } from 'node:util';
 import type Docker from 'dockerode';
 import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
@@ -177,7 +177,11 @@ const MAX_LINE_BYTES = 16 << 20;
 /** A client for Docker or Podman. Methods reject with DockerApiError or DockerUnavailableError. */
 export class DockerClient {
   readonly socket: string;
-  readonly #agent = new Agent();
+  /**
+   * dockerode formats the agent for its debug log at every call, even if that log is off. Without a
+   * short description, each call would walk all open sockets (findings/dockerode-agent-dump.sh).
+   */
+  readonly #agent = Object.assign(new Agent(), { [inspect.custom]: () => 'Agent' });
   #docker: Docker | null = null;
   #isPodman: boolean | null = null;
 

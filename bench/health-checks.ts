@@ -1,0 +1,86 @@
+/**
+ * The CPU time of a worker whose containers do nothing but pass a `run` check with the default
+ * settings, beside the build in `--base`. The sides alternate. This needs Docker and root.
+ * `node dist/bench/health-checks.js --base CLONE [--instances 20] [--seconds 15] [--rounds 3]`
+ */
+import { join, resolve } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { parseArgs } from 'node:util';
+import { IMAGE, PrivateEngine } from '../test/engine/private-engine.js';
+import { LocalCluster } from '../test/local-cluster.js';
+import { packageRoot } from '../test/package-root.js';
+import { cpuMs } from './support/cpu-time.js';
+import { temporary, waitFor } from './support/processes.js';
+import { printTable, ratios, series, spread, writeResult } from './support/report.js';
+
+const { values } = parseArgs({
+  options: {
+    base: { type: 'string' },
+    instances: { type: 'string', default: '20' },
+    seconds: { type: 'string', default: '15' },
+    rounds: { type: 'string', default: '3' },
+  },
+});
+if (values.base === undefined) throw new Error('give --base, or run make bench NAME=health-checks');
+const instances = Number(values.instances);
+const seconds = Number(values.seconds);
+const rounds = Number(values.rounds);
+
+async function measure(build: string, engine: PrivateEngine) {
+  const cluster = await LocalCluster.start({
+    managers: 1,
+    workers: ['w'],
+    directory: temporary('health-checks'),
+    mainOf: () => join(build, 'dist/bin/quorate.js'),
+    workerArgs: ['--docker-host', engine.socket, '--slots', String(instances)],
+  });
+  try {
+    const { services } = cluster.client;
+    await services.upsert('idle', {
+      image: IMAGE,
+      network: 'none',
+      command: ['sleep', '9999'],
+      replicas: instances,
+      healthCheck: { command: ['sh', '-c', 'true'] },
+      shutdownDelay: 0,
+    });
+    const countHealthy = async () => (await services.get('idle')).counts.healthy;
+    const areHealthy = async () => (await countHealthy()) === instances || null;
+    // A build that cannot get all instances healthy is measured too, and the table shows that.
+    await waitFor('healthy instances', areHealthy, 45_000).catch(() => {});
+    const pid = cluster.workers.get('w')?.pid as number;
+    const before = cpuMs(pid);
+    await sleep(seconds * 1000);
+    return { cpuMsPerSecond: (cpuMs(pid) - before) / seconds, healthy: await countHealthy() };
+  } finally {
+    await cluster.close();
+  }
+}
+
+const createSide = (name: string, build: string) => ({
+  name,
+  build,
+  cpu: [] as number[],
+  healthy: [] as number[],
+});
+const base = createSide('base', resolve(values.base));
+const sides = [createSide('this build', packageRoot()), base];
+for (let round = 0; round < rounds; round++)
+  for (const side of sides) {
+    const engine = await PrivateEngine.start();
+    const result = await measure(side.build, engine).finally(() => engine.close());
+    side.cpu.push(result.cpuMsPerSecond);
+    side.healthy.push(result.healthy);
+  }
+const rows = sides.map(({ name, cpu, healthy }) => ({
+  name,
+  healthy: series(healthy),
+  cpuMsPerSecond: series(cpu),
+  overBase: ratios(cpu, base.cpu),
+}));
+printTable(
+  `A worker with ${instances} containers that have a run check`,
+  ['', 'healthy instances', 'CPU ms/s', 'over base'],
+  rows.map(({ name, ...figures }) => [name, ...Object.values(figures).map(spread)]),
+);
+writeResult('health-checks', { instances, seconds, rounds, rows });

@@ -151,6 +151,13 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
       number(sum(cpuMsPerSecond)),
     ]),
   ],
+  'health-checks': ({ rows }) => [
+    ['', 'healthy instances', 'CPU milliseconds a second', 'over `baseline`'],
+    ...rows.map(({ name, healthy, cpuMsPerSecond, overBase }) => [
+      name,
+      ...[healthy, cpuMsPerSecond, overBase].map(spread),
+    ]),
+  ],
   heap: ({ results }) => [
     ['bytes for a pending task', 'this build', 'baseline', 'ratio', 'charged by the state limit'],
     ...results.map(({ case: name, own, base }) => [

@@ -56,6 +56,9 @@ interface Results {
   idle: {
     results: { name: string; managers: number; workers: number; cpuMsPerSecond: number[] }[];
   };
+  'health-checks': {
+    rows: ({ name: string } & Record<'healthy' | 'cpuMsPerSecond' | 'overBase', Series>)[];
+  };
   heap: { results: { case: string; own: HeapBytes; base: HeapBytes }[] };
   'payload-backlog': { phases: { name: string; peakMiB: number[] }[] };
   soak: {

@@ -120,6 +120,13 @@ async function checkApplication(t: Test): Promise<void> {
     });
     await failed;
     t.same([...new Set(answers)], [`${serving} row`], `all ${answers.length} requests succeed`);
+    if (t.passing()) return;
+    const positions = answers.flatMap((answer, at) => (answer === `${serving} row` ? [] : at));
+    const app = await cluster.cli('services', 'shop.app');
+    const proxy = await cluster.cli('services', 'logs', 'shop.nginx', '--tail', '5');
+    process.stderr.write(
+      `failed requests: ${positions}\n${app.stdout}${proxy.stdout}${proxy.stderr}`,
+    );
   };
 
   await t.test('only the port of nginx is open on every interface', async (t) => {

@@ -110,8 +110,8 @@ test-kubernetes: build ## follow docs/operations/deploy.md on a real kubelet in 
 	node dist/test/deploy/kubelet.js
 
 test-node: build ## run the quick tests on another Node.js release, fetched from npm (NODE=26)
-	@node dist/test/install/fetch-node.js $(NODE) >/dev/null
-	PATH="$$(node dist/test/install/fetch-node.js $(NODE)):$$PATH" $(MAKE) --no-print-directory test
+	@node dist/test/support/fetch-node.js $(NODE) >/dev/null
+	PATH="$$(node dist/test/support/fetch-node.js $(NODE)):$$PATH" $(MAKE) --no-print-directory test
 
 verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings

@@ -8,8 +8,15 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 
 const { values } = parseArgs({
   options: {

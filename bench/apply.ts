@@ -3,20 +3,20 @@
  * node --expose-gc dist/bench/apply.js [tasks, 1000000]
  */
 import { applyBatch } from '../src/cluster/commands/apply.js';
-import { markDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../src/cluster/commands/command-batch.js';
-import type { CommandBatch, Command } from '../src/model/command.js';
-import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
-import { type AttemptResult, type Json, NODE_SPEC } from '../src/model/model.js';
+import { specFromRequest } from '../src/cluster/commands/spec.js';
+import { markDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
 import { StateRestorer } from '../src/cluster/state/restore.js';
 import {
   type ClusterState,
-  type RecordLookup,
   createState,
   type NodeEntry,
+  type RecordLookup,
 } from '../src/cluster/state/state.js';
-import { specFromRequest } from '../src/cluster/commands/spec.js';
-import { plan } from '../test/plan.js';
+import type { Command, CommandBatch } from '../src/model/command.js';
+import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
+import { type AttemptResult, type Json, NODE_SPEC } from '../src/model/model.js';
+import { plan } from '../test/support/plan.js';
 
 const tasks = Number(process.argv[2] ?? 1_000_000);
 const NODES = 200;

@@ -5,10 +5,10 @@
  */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
+import { Remote } from '../test/support/processes.js';
+import { number, printTable, progress, ratios, series, spread } from '../test/support/report.js';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
-import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, ratios, series, spread } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

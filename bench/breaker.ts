@@ -6,11 +6,16 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { loadBuild } from './scheduler/cluster.js';
-import { mean } from './scheduler/replay.js';
-import { drawSituation, FAMILIES, playSituation, type Score } from './scheduler/situations.js';
-import { printTable } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { printTable } from '../test/support/report.js';
+import { loadBuild } from '../test/support/scheduler/cluster.js';
+import { mean } from '../test/support/scheduler/replay.js';
+import {
+  drawSituation,
+  FAMILIES,
+  playSituation,
+  type Score,
+} from '../test/support/scheduler/situations.js';
 
 const { values } = parseArgs({
   options: {

@@ -10,8 +10,8 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { writeResult } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { writeResult } from '../test/support/report.js';
 import { type BenchTarget, compare, LOADS, script } from './support/sides.js';
 
 const { values } = parseArgs({

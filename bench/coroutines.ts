@@ -8,10 +8,17 @@ import { join, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import type { startAgent } from '../src/agent/index.js';
-import { packageRoot } from '../test/package-root.js';
-import { PYTHON } from '../test/python.js';
-import { remove, temporary } from './support/processes.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { remove, temporary } from '../test/support/processes.js';
+import { PYTHON } from '../test/support/python.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 
 const { base, ...values } = parseArgs({
   options: {

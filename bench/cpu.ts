@@ -6,12 +6,12 @@
  */
 import { mkdirSync, readdirSync } from 'node:fs';
 import { parseArgs } from 'node:util';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { Remote } from '../test/support/processes.js';
+import { number, printTable, progress, series, spread } from '../test/support/report.js';
 import type { ClientLoad } from './support/client-load.js';
-import { cpuMs } from './support/cpu-time.js';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
-import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, series, spread } from './support/report.js';
 import type { Fleet } from './support/worker-fleet.js';
 
 const { values } = parseArgs({

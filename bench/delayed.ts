@@ -7,10 +7,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
 import { Worker } from '../src/worker/index.js';
-import { cpuMs } from './support/cpu-time.js';
-import { waitFor } from './support/processes.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { waitFor } from '../test/support/processes.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress } from './support/report.js';
 
 const MAX_IDLE_SHARE = 0.05;
 const MAX_LATE_MS = 2000;

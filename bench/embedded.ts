@@ -7,12 +7,19 @@
 import { join, resolve } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { fetchNode } from '../test/install/fetch-node.js';
-import { packageRoot } from '../test/package-root.js';
-import { getAnonymousMiB } from './support/memory.js';
-import { Remote, remove, temporary } from './support/processes.js';
+import { fetchNode } from '../test/support/fetch-node.js';
+import { getAnonymousMiB } from '../test/support/memory.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { Remote, remove, temporary } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { startRedis } from './support/redis.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

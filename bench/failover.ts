@@ -7,9 +7,8 @@ import { resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
-import { packageRoot } from '../test/package-root.js';
-import { EtcdProcesses } from './support/etcd.js';
-import { waitFor } from './support/processes.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { waitFor } from '../test/support/processes.js';
 import {
   printTable,
   progress,
@@ -18,7 +17,8 @@ import {
   series,
   spread,
   writeResult,
-} from './support/report.js';
+} from '../test/support/report.js';
+import { EtcdProcesses } from './support/etcd.js';
 
 const { values } = parseArgs({
   options: { kills: { type: 'string', default: '20' }, base: { type: 'string' } },

@@ -8,12 +8,19 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
+import { waitFor } from '../test/support/processes.js';
+import {
+  number,
+  printTable,
+  progress,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { Fleet, type FleetCluster, WATCHED } from './support/fleet.js';
 import type { LongPass } from './support/long-passes.js';
-import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, series, spread, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

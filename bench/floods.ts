@@ -7,11 +7,11 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
 import { QuorateClient } from '../src/client/index.js';
+import { waitFor } from '../test/support/processes.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { Fleet, WATCHED } from './support/fleet.js';
-import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

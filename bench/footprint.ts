@@ -13,9 +13,9 @@ import { Level } from 'level';
 import { QuorateClient } from '../src/client/index.js';
 import { Worker } from '../src/worker/index.js';
 import { DATABASE } from '../storage/directory.js';
-import { remove, temporary, waitFor } from './support/processes.js';
+import { remove, temporary, waitFor } from '../test/support/processes.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress } from './support/report.js';
 
 /** The largest allowed ratio of size to content. */
 const LIMIT = 3;

@@ -6,12 +6,12 @@
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { IMAGE, PrivateEngine } from '../test/engine/private-engine.js';
-import { LocalCluster } from '../test/local-cluster.js';
-import { packageRoot } from '../test/package-root.js';
-import { cpuMs } from './support/cpu-time.js';
-import { temporary, waitFor } from './support/processes.js';
-import { printTable, ratios, series, spread, writeResult } from './support/report.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { LocalCluster } from '../test/support/local-cluster.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { IMAGE, PrivateEngine } from '../test/support/private-engine.js';
+import { temporary, waitFor } from '../test/support/processes.js';
+import { printTable, ratios, series, spread, writeResult } from '../test/support/report.js';
 
 const { values } = parseArgs({
   options: {

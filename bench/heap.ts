@@ -8,12 +8,12 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
+import { parsePackKey } from '../src/cluster/codec/records.js';
 import type { SpecRequest } from '../src/cluster/commands/spec.js';
 import type { Command } from '../src/model/command.js';
 import { revision, taskId } from '../src/model/ids.js';
-import { writeResult } from './support/report.js';
-import { parsePackKey } from '../src/cluster/codec/records.js';
 import { getNewestVersion, VERSIONS } from '../src/model/versions.js';
+import { writeResult } from '../test/support/report.js';
 
 interface Case {
   readonly request: (n: number) => Partial<SpecRequest>;

@@ -12,12 +12,12 @@ import { parseArgs, promisify } from 'node:util';
 import { QuorateClient, Worker } from '../src/index.js';
 import { withSystemCa } from '../src/protocol/token.js';
 import { silentLogger } from '../src/shared/logger.js';
-import { LocalCluster } from '../test/local-cluster.js';
-import { packageRoot } from '../test/package-root.js';
-import { PYTHON } from '../test/python.js';
+import { LocalCluster } from '../test/support/local-cluster.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { end, freePorts, temporary, waitFor } from '../test/support/processes.js';
+import { PYTHON } from '../test/support/python.js';
+import { number, printTable } from '../test/support/report.js';
 import { startNginx } from './support/nginx.js';
-import { end, freePorts, temporary, waitFor } from './support/processes.js';
-import { number, printTable } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -6,11 +6,18 @@
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { countWakeUps, cpuMs } from './support/cpu-time.js';
+import { countWakeUps, cpuMs } from '../test/support/cpu-time.js';
+import { packageRoot } from '../test/support/package-root.js';
+import {
+  end,
+  freePorts,
+  type Started,
+  start,
+  temporary,
+  waitFor,
+} from '../test/support/processes.js';
+import { number, printTable, progress, writeResult } from '../test/support/report.js';
 import { startNomad } from './support/nomad.js';
-import { end, freePorts, type Started, start, temporary, waitFor } from './support/processes.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
 
 const { values } = parseArgs({

@@ -6,12 +6,7 @@
  * `node dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3]`
  */
 import { parseArgs } from 'node:util';
-import { peer } from './support/peers.js';
-import type { Arrivals, Pickup } from './support/latency.js';
-import type { PickupLoad } from './support/latency-load.js';
-import { Remote } from './support/processes.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { startRedis } from './support/redis.js';
+import { Remote } from '../test/support/processes.js';
 import {
   printTable,
   progress,
@@ -20,8 +15,13 @@ import {
   series,
   spread,
   writeResult,
-} from './support/report.js';
-import { atRest } from './support/stolen.js';
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
+import type { Arrivals, Pickup } from './support/latency.js';
+import type { PickupLoad } from './support/latency-load.js';
+import { peer } from './support/peers.js';
+import { QuorateProcesses } from './support/quorate.js';
+import { startRedis } from './support/redis.js';
 
 const { values } = parseArgs({
   options: {

@@ -10,12 +10,8 @@
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { DEFAULT_LIMITS } from '../src/manager/shared/config.js';
-import { packageRoot } from '../test/package-root.js';
-import { peer, peersInstalled } from './support/peers.js';
-import { Remote } from './support/processes.js';
-import { type Redis, startRedis, startReplicatedRedis } from './support/redis.js';
-import { script } from './support/sides.js';
-import { atRest } from './support/stolen.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { Remote } from '../test/support/processes.js';
 import {
   printTable,
   progress,
@@ -24,7 +20,11 @@ import {
   series,
   spread,
   writeResult,
-} from './support/report.js';
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
+import { peer, peersInstalled } from './support/peers.js';
+import { type Redis, startRedis, startReplicatedRedis } from './support/redis.js';
+import { script } from './support/sides.js';
 import type { Fleet, FleetTiming } from './support/worker-fleet.js';
 
 const { values } = parseArgs({

@@ -6,10 +6,17 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
 import { SLOT_MHZ, startNomad } from './support/nomad.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
-import { atRest } from './support/stolen.js';
 
 const { values } = parseArgs({
   options: {

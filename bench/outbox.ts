@@ -7,9 +7,9 @@
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { startPostgres } from './support/postgres.js';
-import { printTable } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { startPostgres } from '../test/support/postgres.js';
+import { printTable } from '../test/support/report.js';
 import { delaySyncs } from './support/sync-delay.js';
 
 const { values } = parseArgs({

@@ -14,10 +14,10 @@ import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
-import { packageRoot } from '../test/package-root.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { number, printTable, progress, writeResult } from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { plotLines } from './support/plot.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
 
 const { values } = parseArgs({

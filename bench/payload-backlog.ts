@@ -6,11 +6,11 @@
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
 import type { ClusterView } from '../src/protocol/schemas/cluster.js';
-import { getAnonymousMiB } from './support/memory.js';
+import { getAnonymousMiB } from '../test/support/memory.js';
+import { waitFor } from '../test/support/processes.js';
+import { number, printTable, progress, writeResult } from '../test/support/report.js';
 import { createInput } from './support/payload.js';
-import { waitFor } from './support/processes.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -10,16 +10,23 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { cpuMs } from './support/cpu-time.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { Remote } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
 import type { Pickup } from './support/latency.js';
 import type { Completed, PayloadWindow } from './support/payload.js';
 import { peer, peersInstalled } from './support/peers.js';
-import { Remote } from './support/processes.js';
 import { startRedis } from './support/redis.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
-import { packageRoot } from '../test/package-root.js';
-import { atRest } from './support/stolen.js';
 import { delaySyncs } from './support/sync-delay.js';
 
 const { values } = parseArgs({

@@ -15,11 +15,11 @@ import type { Child } from '../src/cli/lib/children.js';
 import { QuorateClient, Worker } from '../src/index.js';
 import { withSystemCa } from '../src/protocol/token.js';
 import { silentLogger } from '../src/shared/logger.js';
-import { LocalCluster } from '../test/local-cluster.js';
+import { LocalCluster } from '../test/support/local-cluster.js';
+import { end, freePorts, Remote, temporary, waitFor } from '../test/support/processes.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { longPasses } from './support/long-passes.js';
 import { startNginx } from './support/nginx.js';
-import { end, freePorts, Remote, temporary, waitFor } from './support/processes.js';
-import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

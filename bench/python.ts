@@ -11,10 +11,17 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { parseArgs, promisify } from 'node:util';
 import { startAgent } from '../src/agent/index.js';
-import { findPython } from '../test/python.js';
-import { end, remove, start, temporary } from './support/processes.js';
+import { end, remove, start, temporary } from '../test/support/processes.js';
+import { findPython } from '../test/support/python.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { startRedis } from './support/redis.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -5,12 +5,19 @@
  */
 import { parseArgs } from 'node:util';
 import { type QueueOptions, QuorateClient } from '../src/client/index.js';
-import { cpuMs } from './support/cpu-time.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { startPostgres } from '../test/support/postgres.js';
+import { Remote } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { peer } from './support/peers.js';
-import { startPostgres } from './support/postgres.js';
-import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 import type { Fleet } from './support/worker-fleet.js';
 
 const { values } = parseArgs({

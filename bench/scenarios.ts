@@ -6,7 +6,6 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
 import {
   type Figures,
   getBound,
@@ -14,7 +13,8 @@ import {
   loadScenarios,
   playScenario,
 } from '../test/scenarios/scenario.js';
-import { printTable } from './support/report.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { printTable } from '../test/support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -5,13 +5,13 @@
  */
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
+import type { ScheduleBody } from '../src/protocol/schemas/schedules.js';
 import { sleep, systemClock } from '../src/shared/clock.js';
 import { silentLogger } from '../src/shared/logger.js';
-import type { ScheduleBody } from '../src/protocol/schemas/schedules.js';
 import { Worker } from '../src/worker/index.js';
-import { cpuMs } from './support/cpu-time.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { number, printTable, progress } from '../test/support/report.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

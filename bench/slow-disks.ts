@@ -6,9 +6,9 @@
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
 import type { LeaderResponse } from '../src/protocol/schemas/cluster.js';
-import { end, start, waitFor } from './support/processes.js';
+import { end, start, waitFor } from '../test/support/processes.js';
+import { printTable, progress, series, spread } from '../test/support/report.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, series, spread } from './support/report.js';
 
 const { values } = parseArgs({ options: { seconds: { type: 'string', default: '15' } } });
 const CASES = [

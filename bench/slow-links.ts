@@ -10,8 +10,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../test/local-cluster.js';
-import { printTable } from './support/report.js';
+import { LocalCluster } from '../test/support/local-cluster.js';
+import { printTable } from '../test/support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -12,12 +12,12 @@ import { request } from 'undici';
 import { QuorateClient } from '../src/client/index.js';
 import { silentLogger } from '../src/shared/logger.js';
 import { Worker } from '../src/worker/index.js';
-import { packageRoot } from '../test/package-root.js';
-import { getAnonymousMiB } from './support/memory.js';
+import { getAnonymousMiB } from '../test/support/memory.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { number, printTable, progress, writeResult } from '../test/support/report.js';
 import { ACTIVITIES, handlers, prepare } from './support/mixed-load.js';
 import { plotLines } from './support/plot.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, writeResult } from './support/report.js';
 
 const { values } = parseArgs({ options: { minutes: { type: 'string', default: '60' } } });
 const minutes = Number(values.minutes);

@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../test/local-cluster.js';
+import { LocalCluster } from '../test/support/local-cluster.js';
+import { printTable } from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
-import { printTable } from './support/report.js';
 
 const PERIOD_MS = 5000;
 const PAUSE_MS = 5000;

@@ -8,10 +8,10 @@ import { execFileSync } from 'node:child_process';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { startAgent } from '../src/agent/index.js';
-import { fetchNode } from '../test/install/fetch-node.js';
-import { packageRoot } from '../test/package-root.js';
-import { remove, temporary } from './support/processes.js';
-import { printTable, ratios, series, spread, writeResult } from './support/report.js';
+import { fetchNode } from '../test/support/fetch-node.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { remove, temporary } from '../test/support/processes.js';
+import { printTable, ratios, series, spread, writeResult } from '../test/support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -9,15 +9,22 @@ import { writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { fetchNode } from '../test/install/fetch-node.js';
-import { packageRoot } from '../test/package-root.js';
-import { cpuMs } from './support/cpu-time.js';
-import { getAnonymousMiB } from './support/memory.js';
+import { cpuMs } from '../test/support/cpu-time.js';
+import { fetchNode } from '../test/support/fetch-node.js';
+import { getAnonymousMiB } from '../test/support/memory.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { temporary } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
 import { createInput } from './support/payload.js';
-import { temporary } from './support/processes.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 import { script } from './support/sides.js';
-import { atRest } from './support/stolen.js';
 
 const release = String(Number.parseInt(process.versions.node, 10));
 const { values } = parseArgs({

@@ -7,12 +7,19 @@
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { startPostgres } from '../test/support/postgres.js';
+import { Remote } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { peer } from './support/peers.js';
-import { startPostgres } from './support/postgres.js';
-import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 import { LOADS, type Load, measureStepBytes, type Written } from './support/step-bytes.js';
 import type { StepLoad, StepTiming } from './support/step-load.js';
 

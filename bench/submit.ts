@@ -6,14 +6,7 @@
  */
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import type { ClientLoad } from './support/client-load.js';
-import { EtcdProcesses } from './support/etcd.js';
-import type { HttpLoad, LoadResult } from './support/http-load.js';
-import { peer } from './support/peers.js';
-import { Remote } from './support/processes.js';
-import { QuorateProcesses } from './support/quorate.js';
-import { startRedis } from './support/redis.js';
-import { atRest } from './support/stolen.js';
+import { Remote } from '../test/support/processes.js';
 import {
   printTable,
   progress,
@@ -22,7 +15,14 @@ import {
   series,
   spread,
   writeResult,
-} from './support/report.js';
+} from '../test/support/report.js';
+import { atRest } from '../test/support/stolen.js';
+import type { ClientLoad } from './support/client-load.js';
+import { EtcdProcesses } from './support/etcd.js';
+import type { HttpLoad, LoadResult } from './support/http-load.js';
+import { peer } from './support/peers.js';
+import { QuorateProcesses } from './support/quorate.js';
+import { startRedis } from './support/redis.js';
 
 const { values } = parseArgs({
   options: {

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../src/cli/lib/children.js';
-import { sleep, systemClock as clock } from '../src/shared/clock.js';
 import { specFromRequest } from '../src/cluster/commands/spec.js';
 import type { Command } from '../src/model/command.js';
 import { taskId } from '../src/model/ids.js';
+import { systemClock as clock, sleep } from '../src/shared/clock.js';
 import { startManager } from '../test/unit/manager/in-process.js';
 
 const TASKS = Number(process.argv[2] ?? 1_000_000);

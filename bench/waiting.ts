@@ -7,12 +7,19 @@ import { execFileSync } from 'node:child_process';
 import { createRequire } from 'node:module';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/package-root.js';
-import { getAnonymousMiB } from './support/memory.js';
-import { remove, temporary } from './support/processes.js';
+import { getAnonymousMiB } from '../test/support/memory.js';
+import { packageRoot } from '../test/support/package-root.js';
+import { remove, temporary } from '../test/support/processes.js';
+import { createReminder, DAY_MS, scatter, submitOrders } from '../test/support/reminders.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { startRedis } from './support/redis.js';
-import { createReminder, DAY_MS, scatter, submitOrders } from './support/reminders.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
   options: {

@@ -4,11 +4,18 @@
  * `node dist/bench/workflows.js [--rounds 5] [--warm 2] [--fan-in 10000] [--chain 150]`
  */
 import { parseArgs } from 'node:util';
+import { Remote } from '../test/support/processes.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { peer } from './support/peers.js';
-import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
-import { printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
 import type { WorkflowLoad, WorkflowTiming } from './support/workflow-load.js';
 
 const { values } = parseArgs({

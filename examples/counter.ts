@@ -8,11 +8,11 @@
  *     node dist/examples/counter.js
  */
 import {
+  createEffects,
   DEFAULT_OPTIONS,
   type Entry,
   logIndex,
   type Message,
-  createEffects,
   Raft,
   serverId,
   term,

@@ -1,12 +1,12 @@
 import { encodeConfiguration } from './codec.js';
 import type { Configuration, Entry, EntryKind } from './entry.js';
-import { plus } from './ids.js';
 import { recordConfiguration } from './history.js';
-import { writeEntry } from './write-queue.js';
+import { plus } from './ids.js';
 import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
 import type { Leader, RaftState } from './state.js';
+import { writeEntry } from './write-queue.js';
 
 /**
  * Appends an entry to the leader's log (paper section 5.3). The next drain will write the entry to

@@ -1,13 +1,13 @@
 import type { StepResult } from './event.js';
 import { mayCampaign } from './history.js';
-import { nextTerm, NO_SERVER, type ServerId } from './ids.js';
-import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
+import { NO_SERVER, nextTerm, type ServerId } from './ids.js';
+import { takeLeadership } from './leader.js';
 import { isElectionLost, isQuorum, isVoter, members } from './membership.js';
 import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
-import { takeLeadership } from './leader.js';
 import { ignored, OK } from './outcome.js';
 import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
 import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
+import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
 
 /** Returns the reason why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {

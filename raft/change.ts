@@ -6,16 +6,16 @@ import { NO_SERVER } from './ids.js';
 import {
   firstStep,
   leaveJoint,
-  members,
   matchesTarget,
-  validateTarget,
+  members,
   toJoint,
+  validateTarget,
 } from './membership.js';
 import { BUSY, reject } from './outcome.js';
 import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
-import { type Leader, getLeader, findPeer, type RaftState } from './state.js';
 import { isTarget } from './shape.js';
+import { findPeer, getLeader, type Leader, type RaftState } from './state.js';
 import { onTransferLeadership } from './transfer.js';
 
 /**

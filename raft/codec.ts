@@ -1,7 +1,7 @@
-import { type Configuration, type Entry, ENTRY_KINDS, type EntryKind } from './entry.js';
+import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';
 import { unreachable } from './invariant.js';
-import { type Message, MESSAGE_TYPES } from './message.js';
+import { MESSAGE_TYPES, type Message } from './message.js';
 
 /**
  * This file encodes entries and messages for the disk and the network. All values are big-endian. A

@@ -2,13 +2,13 @@ import { advanceChange } from './change.js';
 import type { Effects } from './effects.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
-import { minIndex, type LogIndex, NO_INDEX, plus, type ServerId } from './ids.js';
+import { type LogIndex, minIndex, NO_INDEX, plus, type ServerId } from './ids.js';
 import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
 import { reachedByQuorum } from './membership.js';
 import { ignored, OK } from './outcome.js';
 import { endRepair } from './repair.js';
-import { fetch, type Leader, findPeer, type RaftState } from './state.js';
+import { fetch, findPeer, type Leader, type RaftState } from './state.js';
 
 /**
  * Commits the entries that are durable on a quorum, provided that the last of them is from the

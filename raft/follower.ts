@@ -1,23 +1,30 @@
+import { decodeConfiguration } from './codec.js';
+import { followCommit } from './commit.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
 import {
+  configurationAt,
+  rebaseConfigurations,
+  recordConfiguration,
+  truncateConfigurations,
+  validateConfigurationEntry,
+} from './history.js';
+import {
+  type LogIndex,
   maxIndex,
   minIndex,
-  type LogIndex,
   NO_SERVER,
   plus,
   type ServerId,
   type Term,
 } from './ids.js';
-import { followCommit } from './commit.js';
-import { decodeConfiguration } from './codec.js';
-import {
-  configurationAt,
-  validateConfigurationEntry,
-  rebaseConfigurations,
-  recordConfiguration,
-  truncateConfigurations,
-} from './history.js';
+import { areConsecutive } from './log.js';
+import { sameConfiguration, validateConfiguration } from './membership.js';
+import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
+import { ignored, OK } from './outcome.js';
+import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
+import { becomeFollower, restartTimer } from './roles.js';
+import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 import {
   acknowledge,
   sendWhenDurable,
@@ -25,13 +32,6 @@ import {
   writeSnapshot,
   writeTruncation,
 } from './write-queue.js';
-import { areConsecutive } from './log.js';
-import { validateConfiguration, sameConfiguration } from './membership.js';
-import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
-import { becomeFollower, restartTimer } from './roles.js';
-import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /** Handles AppendEntries (paper figure 2). The caller has already adopted the message's term. */
 export function onAppendRequest(state: RaftState, message: AppendRequest): StepResult {

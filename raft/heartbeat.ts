@@ -1,6 +1,6 @@
 import { maxIndex, minIndex, type ServerId, type Term } from './ids.js';
 import type { FollowerProgress } from './progress.js';
-import { type Leader, findPeer, type RaftState } from './state.js';
+import { findPeer, type Leader, type RaftState } from './state.js';
 
 /**
  * Sends a round of heartbeats to all peers (paper section 5.2). Responses confirm the leadership

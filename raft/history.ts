@@ -1,8 +1,8 @@
 import { decodeConfiguration } from './codec.js';
-import type { Configuration, IndexedConfiguration, Entry, SnapshotMeta } from './entry.js';
+import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from './entry.js';
 import { type LogIndex, NO_INDEX, type ServerId } from './ids.js';
 import { invariant } from './invariant.js';
-import { validateConfiguration, isVoter, members, sameConfiguration } from './membership.js';
+import { isVoter, members, sameConfiguration, validateConfiguration } from './membership.js';
 import type { RaftState } from './state.js';
 
 /**

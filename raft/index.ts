@@ -1,11 +1,5 @@
 /** The package `quorate/raft`: a Raft core without I/O. See raft/README.md. */
-export * from './ids.js';
-export * from './entry.js';
-export * from './message.js';
-export type * from './event.js';
-export * from './effects.js';
-export * from './raft-types.js';
-export { Raft } from './raft.js';
+
 export {
   CODEC_VERSION,
   DecodeError,
@@ -18,13 +12,20 @@ export {
   encodeMessage,
   entryKind,
 } from './codec.js';
+export * from './effects.js';
+export * from './entry.js';
+export type * from './event.js';
+export * from './ids.js';
 export { InvariantError } from './invariant.js';
 export {
-  validateConfiguration,
   isVoter,
   members,
   plainConfiguration,
   sameConfiguration,
-  validateTarget,
   UNKNOWN_CLUSTER,
+  validateConfiguration,
+  validateTarget,
 } from './membership.js';
+export * from './message.js';
+export { Raft } from './raft.js';
+export * from './raft-types.js';

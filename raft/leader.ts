@@ -1,36 +1,36 @@
 import { appendAsLeader, trackProposed } from './append.js';
-import { advanceChange, advanceCatchUpRounds } from './change.js';
+import { advanceCatchUpRounds, advanceChange } from './change.js';
+import { advanceLeaderCommit } from './commit.js';
 import type { Entry } from './entry.js';
 import type { StepResult } from './event.js';
+import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
 import {
+  type LogIndex,
   maxIndex,
   minIndex,
-  type LogIndex,
   NO_INDEX,
   NO_SERVER,
   plus,
   type ServerId,
   type Term,
 } from './ids.js';
-import { advanceLeaderCommit } from './commit.js';
-import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
-import { oldestWriteTicks } from './write-queue.js';
 import { areConsecutive, entryCost, NO_DATA } from './log.js';
 import { isQuorum, isVoter, reachedByQuorum } from './membership.js';
 import { type AppendResponse, type HeartbeatResponse, NO_ROUND, type TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
 import {
+  addToWindow,
   advanceMatch,
   becomeProbe,
   becomeReplicate,
   becomeSnapshot,
   type FollowerProgress,
-  addToWindow,
   isWindowFull,
 } from './progress.js';
 import { settleLeaderReads } from './reads.js';
 import { becomeFollower, becomeLeader } from './roles.js';
-import { fetch, type Leader, getLeader, findPeer, type RaftState } from './state.js';
+import { fetch, findPeer, getLeader, type Leader, type RaftState } from './state.js';
+import { oldestWriteTicks } from './write-queue.js';
 
 /** A snapshot transfer counts as failed after this many election timeouts (trap A30). */
 export const SNAPSHOT_TIMEOUTS = 20;

@@ -1,5 +1,5 @@
-import type { LogIndex } from './ids.js';
 import { newestConfiguration } from './history.js';
+import type { LogIndex } from './ids.js';
 import { members } from './membership.js';
 import { createProgress, type FollowerProgress } from './progress.js';
 import type { Leader, RaftState } from './state.js';

@@ -1,8 +1,8 @@
 import type {
   Configuration,
-  IndexedConfiguration,
   Entry,
   HardState,
+  IndexedConfiguration,
   SnapshotMeta,
 } from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';

@@ -5,9 +5,9 @@ import {
   onTimeoutNow,
   onVoteResponse,
 } from './candidate.js';
+import { changeMembership } from './change.js';
 import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from './commit.js';
 import type { Effects } from './effects.js';
-import { changeMembership } from './change.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
 import type { RaftEvent, StepResult } from './event.js';
 import {
@@ -20,22 +20,21 @@ import {
 import { getLastContact } from './heartbeat.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
-  minIndex,
   type LogIndex,
+  minIndex,
   NO_SERVER,
   type ServerId,
   type Term,
   type WriteSeq,
 } from './ids.js';
 import { invariant, unreachable } from './invariant.js';
-import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
 import {
+  hasHungDisk,
   leaderTick,
   onAppendResponse,
   onHeartbeatResponse,
   onPeerFetched,
   onSnapshotSent,
-  hasHungDisk,
   onTailLost,
   onUnreachable,
   propose,
@@ -50,18 +49,19 @@ import {
   onRead,
   onReadIndexRequest,
   onReadIndexResponse,
-  startReads,
   respondToRead,
+  startReads,
 } from './reads.js';
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
-import { createState } from './start.js';
 import { validateMessage } from './shape.js';
-import { getLeader, MAX_TERM_OR_INDEX, findPeer, type RaftState } from './state.js';
+import { createState } from './start.js';
+import { findPeer, getLeader, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 import { getStatus } from './status.js';
 import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfer.js';
 import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
+import { hardStateDurable, issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
 
 /**
  * One server of a Raft cluster, without I/O: it takes events and returns effects. README.md says

@@ -1,6 +1,6 @@
 import type { StepResult } from './event.js';
-import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { getAckedRound, startRound } from './heartbeat.js';
+import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { reachedByQuorum } from './membership.js';
 import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';

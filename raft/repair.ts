@@ -30,10 +30,10 @@
 import type { RepairMark } from './entry.js';
 import type { StepResult } from './event.js';
 import { type LogIndex, plus, type ServerId, type Term } from './ids.js';
-import { sendWhenDurable, writeHardState } from './write-queue.js';
 import type { RepairRequest, RepairResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
+import { sendWhenDurable, writeHardState } from './write-queue.js';
 
 /** Whether the server again has every committed entry that it may have acknowledged. */
 export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term): boolean =>

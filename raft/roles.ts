@@ -1,26 +1,26 @@
+import { mayCampaign } from './history.js';
 import {
-  minIndex,
   type LogIndex,
-  nextTerm,
+  minIndex,
   NO_SERVER,
+  nextTerm,
   plus,
   type ServerId,
   type Term,
 } from './ids.js';
 import { invariant } from './invariant.js';
-import { mayCampaign } from './history.js';
-import { hardStateDurable, writeHardState } from './write-queue.js';
 import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
 import {
   getVotes,
-  randomElectionTimeout,
   type Leader,
   NO_ROUND,
-  type RoleState,
   type RaftState,
+  type RoleState,
+  randomElectionTimeout,
 } from './state.js';
+import { hardStateDurable, writeHardState } from './write-queue.js';
 
 /** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };

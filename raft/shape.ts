@@ -1,9 +1,9 @@
 import {
   type Configuration,
-  type IndexedConfiguration,
-  type Entry,
   ENTRY_KINDS,
+  type Entry,
   type HardState,
+  type IndexedConfiguration,
   type RepairMark,
   type SnapshotMeta,
   type TargetMembership,

@@ -1,20 +1,20 @@
 import { decodeConfiguration } from './codec.js';
 import type { IndexedConfiguration } from './entry.js';
-import { validateConfigurationEntry, recordConfiguration } from './history.js';
-import { maxIndex, type LogIndex, NO_SERVER, type ServerId } from './ids.js';
-import { createWriteQueue } from './write-queue.js';
+import { recordConfiguration, validateConfigurationEntry } from './history.js';
+import { type LogIndex, maxIndex, NO_SERVER, type ServerId } from './ids.js';
 import { RaftLog } from './log.js';
-import { validateConfiguration, members } from './membership.js';
-import { endRepair } from './repair.js';
+import { members, validateConfiguration } from './membership.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
+import { endRepair } from './repair.js';
 import { validateInitShape } from './shape.js';
 import {
   CONTEXT_SPACING,
-  randomElectionTimeout,
   fetch,
-  randomBits,
   type RaftState,
+  randomBits,
+  randomElectionTimeout,
 } from './state.js';
+import { createWriteQueue } from './write-queue.js';
 
 /**
  * The state of a server at its first boot or after a restart. Throws a RangeError if options or

@@ -1,8 +1,8 @@
 import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
 import type {
   Configuration,
-  IndexedConfiguration,
   Entry,
+  IndexedConfiguration,
   RepairMark,
   SnapshotMeta,
 } from './entry.js';

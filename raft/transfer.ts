@@ -3,7 +3,7 @@ import { NO_SERVER, type ServerId } from './ids.js';
 import { OK, reject } from './outcome.js';
 import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
-import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
+import { findPeer, getLeader, type Leader, NO_ROUND, type RaftState } from './state.js';
 
 /**
  * Transfers leadership (thesis 3.10). The leader rejects new proposals, brings its successor up to

@@ -1,11 +1,11 @@
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
-import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
 import type { PreVoteRequest, VoteRequest } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { notifyIfRemoved } from './removal.js';
 import { becomeFollower, castVote, restartTimer } from './roles.js';
 import type { RaftState } from './state.js';
+import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
 
 /**
  * Returns whether a candidate's log is at least as up to date as this server's log. The log with

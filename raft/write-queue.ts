@@ -1,9 +1,9 @@
 import type { WriteRequest } from './effects.js';
 import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import {
+  type LogIndex,
   maxIndex,
   minIndex,
-  type LogIndex,
   plus,
   type ServerId,
   type Term,

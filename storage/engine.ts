@@ -1,41 +1,41 @@
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
-import { type Head, serializeHead, decodeHead } from './head.js';
-import { generationEnd, HEAD_KEY, describeKey, logKey, stateKey, parseStateKey } from './keys.js';
+import { decodeHead, type Head, serializeHead } from './head.js';
+import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.js';
 import { Overlay } from './overlay.js';
 import { assert, planWrite, type WritePlan } from './plan.js';
 import {
   encodePosition,
   noteSuffices,
   type Position,
-  settledPosition,
   SLOT_BYTES,
+  settledPosition,
   withReach,
 } from './position.js';
+import { formatErrorChain, readPages } from './read.js';
 import {
   damaged,
-  toEntry,
+  decodeLogRecord,
+  decodeRecord,
   encodeRecord,
   RecordEncoder,
-  decodeRecord,
-  decodeLogRecord,
+  toEntry,
 } from './record.js';
-import { formatErrorChain, readPages } from './read.js';
-import { type EngineOptions, openDevice, type OpenResult } from './recover.js';
+import { type EngineOptions, type OpenResult, openDevice } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';
+import { Stage } from './stage.js';
 import {
-  type StorageBatch,
   type LocalSnapshot,
   type RecoveredState,
   type SnapshotOptions,
   type SnapshotSource,
   type SnapshotStage,
-  type Storage,
-  StorageError,
   type StateRange,
+  type Storage,
+  type StorageBatch,
+  StorageError,
 } from './storage.js';
-import { Stage } from './stage.js';
 import { Sweeper } from './sweeper.js';
 
 const PAGE_BYTES = 256 << 10;

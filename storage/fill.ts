@@ -2,8 +2,8 @@ import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import type { WriteRequest } from '../raft/effects.js';
 import type { SnapshotMeta } from '../raft/entry.js';
-import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.js';
 import { syncPath } from '../system/sync.js';
+import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 

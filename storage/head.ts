@@ -2,7 +2,7 @@ import { crc32 } from 'node:zlib';
 import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term, term } from '../raft/ids.js';
 import { HEAD_KEY } from './keys.js';
-import { readChecksum, damaged, encodeRecord, decodeRecord, writeUint53 } from './record.js';
+import { damaged, decodeRecord, encodeRecord, readChecksum, writeUint53 } from './record.js';
 
 /**
  * The head is the record that says where the log and the state stand after a batch. Every batch

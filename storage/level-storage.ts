@@ -2,37 +2,37 @@ import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Level } from 'level';
-import { isOpenExclusively } from '../system/folder-lock.js';
 import type { ServerId } from '../raft/ids.js';
-import type { Device, DeviceRecord, DroppedTail, ScanRange, ReadView } from './device.js';
+import { isOpenExclusively } from '../system/folder-lock.js';
+import { pinAddon } from './addon.js';
+import { type Compactable, Compactor } from './compactor.js';
+import type { Device, DeviceRecord, DroppedTail, ReadView, ScanRange } from './device.js';
 import {
   DATABASE,
   type DataDirectory,
   dropLock,
   dropQuarantine,
   finishCreation,
-  prepareLockDirectory,
   markDamaged,
   openDirectory,
   openFailed,
+  prepareLockDirectory,
   quarantineDatabase,
   unmarkDamaged,
 } from './directory.js';
 import { openStorage } from './engine.js';
 import type { Head } from './head.js';
+import { createBatches } from './level-batch.js';
 import { inspectFiles, type TornTail } from './leveldb-files.js';
 import { hasAllEntries, newestPosition } from './position.js';
-import { correctTails, dropTails } from './torn-tails.js';
-import { readBootId, PositionFile } from './position-file.js';
-import { damaged, describeDamage } from './record.js';
+import { PositionFile, readBootId } from './position-file.js';
 import { formatErrorChain } from './read.js';
-import { verifyIdentity, type EngineOptions } from './recover.js';
+import { damaged, describeDamage } from './record.js';
+import { type EngineOptions, verifyIdentity } from './recover.js';
 import { checkCanRebuild } from './repair.js';
 import { type Storage, StorageError } from './storage.js';
+import { correctTails, dropTails } from './torn-tails.js';
 import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
-import { createBatches } from './level-batch.js';
-import { pinAddon } from './addon.js';
-import { type Compactable, Compactor } from './compactor.js';
 
 // Pin the addon immediately, because a deployment may replace the addon's file before a database is
 // opened.

@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path';
 import { CREATING, isIgnored, openDirectory, openFailed, POSITION } from './directory.js';
 import { PositionFile } from './position-file.js';
 import { decodeIdentity } from './recover.js';
-import { type StorageIdentity, StorageError } from './storage.js';
+import { StorageError, type StorageIdentity } from './storage.js';
 
 /**
  * Reads the identity of a data directory without opening its database. Resolves to null if the

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
+import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
 import { PEERS, START } from './directory.js';
 import { beginReplacement, getNextPath } from './files.js';
-import { formatChecksummed, readChecksummed, writeChecksummed } from './checksummed-file.js';
 
 /** One boot of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface BootRecord {

@@ -1,7 +1,7 @@
 import type { Entry, HardState, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term } from '../raft/ids.js';
 import { sameConfiguration } from '../raft/membership.js';
-import { hashMeta, type Head } from './head.js';
+import { type Head, hashMeta } from './head.js';
 import type { StorageBatch } from './storage.js';
 
 /**

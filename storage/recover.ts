@@ -1,5 +1,5 @@
 import { decodeConfiguration, entryKind } from '../raft/codec.js';
-import type { Configuration, IndexedConfiguration, Entry, SnapshotMeta } from '../raft/entry.js';
+import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
 import {
   type LogIndex,
   NO_INDEX,
@@ -9,18 +9,8 @@ import {
   type Term,
 } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
-import { hashMeta, type Head, headHash, encodeHead, decodeHead } from './head.js';
-import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
-import {
-  damaged,
-  describeDamage,
-  toEntry,
-  type LogRecord,
-  encodeRecord,
-  decodeRecord,
-  decodeLogRecord,
-} from './record.js';
-import { verifyState, newestGeneration, readAhead, readPages, type StateVisitor } from './read.js';
+import { decodeHead, encodeHead, type Head, hashMeta, headHash } from './head.js';
+import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
 import {
   encodePosition,
   isHeadConsistent,
@@ -28,8 +18,18 @@ import {
   settledPosition,
   slotToOverwrite,
 } from './position.js';
+import { newestGeneration, readAhead, readPages, type StateVisitor, verifyState } from './read.js';
+import {
+  damaged,
+  decodeLogRecord,
+  decodeRecord,
+  describeDamage,
+  encodeRecord,
+  type LogRecord,
+  toEntry,
+} from './record.js';
 import { recordDroppedTail, repairDevice } from './repair.js';
-import { type LogSize, type StorageIdentity, StorageError } from './storage.js';
+import { type LogSize, StorageError, type StorageIdentity } from './storage.js';
 
 export interface EngineOptions {
   readonly clusterId: string;

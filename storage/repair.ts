@@ -31,35 +31,35 @@ import type {
 import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
 import { type Device, type DroppedTail, toRange } from './device.js';
 import {
-  hashMeta,
+  decodeHead,
+  encodeHead,
   type Head,
+  hashMeta,
   headHash,
   repairBoundsFromHead,
-  encodeHead,
-  decodeHead,
 } from './head.js';
-import { HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
+import { HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
 import {
   decodePosition,
   encodePosition,
   hasAllEntries,
   isHeadConsistent,
-  type Position,
   newestPosition,
+  type Position,
   repairBoundsFromPosition,
-  settledPosition,
   type Slots,
+  settledPosition,
   slotToOverwrite,
 } from './position.js';
-import { verifyState, newestGeneration, readPages } from './read.js';
+import { newestGeneration, readPages, verifyState } from './read.js';
 import {
   damaged,
-  describeDamage,
-  HARD_STATE_UNKNOWN,
-  encodeRecord,
-  unrepairable,
-  decodeRecord,
   decodeLogRecord,
+  decodeRecord,
+  describeDamage,
+  encodeRecord,
+  HARD_STATE_UNKNOWN,
+  unrepairable,
 } from './record.js';
 import { StorageError } from './storage.js';
 

@@ -18,8 +18,8 @@ import {
 } from './keys.js';
 import type { KeyVersion } from './leveldb/bytes.js';
 import { DamagedDatabase, type LostRange } from './leveldb/damaged.js';
-import { parsePositionFile } from './position-file.js';
 import { newestPosition } from './position.js';
+import { parsePositionFile } from './position-file.js';
 import { decodeLogRecord, decodeRecord, encodeRecord, isRecordIntact, toEntry } from './record.js';
 import { decodeIdentity } from './recover.js';
 import { ChunkSource } from './snapshots.js';

@@ -1,5 +1,5 @@
-import { crc32 } from 'node:zlib';
 import { isDeepStrictEqual } from 'node:util';
+import { crc32 } from 'node:zlib';
 import type { SnapshotMeta } from '../raft/entry.js';
 import type { DeviceRecord } from './device.js';
 import { parseStateKey } from './keys.js';

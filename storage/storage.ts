@@ -1,5 +1,5 @@
-import type { IndexedConfiguration, Entry, HardState, SnapshotMeta } from '../raft/entry.js';
 import type { WriteRequest } from '../raft/effects.js';
+import type { Entry, HardState, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /**

@@ -1,9 +1,9 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
+import { syncPath } from '../system/sync.js';
 import type { DroppedTail } from './device.js';
 import { createDirectory, type DataDirectory, IN_DOUBT, LAST_WRITE, TAILS } from './directory.js';
-import { syncPath } from '../system/sync.js';
 import { writeFileDurably } from './files.js';
 import type { Head } from './head.js';
 import type { TornTail } from './leveldb-files.js';

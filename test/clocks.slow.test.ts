@@ -3,12 +3,12 @@
  * these types, and this test checks arithmetic.
  */
 import { join, relative } from 'node:path';
-import t from './exact-tap.js';
 import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast';
 import * as is from 'typescript/unstable/ast/is';
 import { API, type Project, type Type } from 'typescript/unstable/sync';
-import { packageRoot } from './package-root.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../src/model/time.js';
+import t from './exact-tap.js';
+import { packageRoot } from './support/package-root.js';
 
 const root = packageRoot();
 const api = new API({ cwd: root });

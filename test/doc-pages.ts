@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './support/package-root.js';
 
 /** The pages of docs/, as paths from the root. Decisions are left out: they also show what was rejected. */
 export const DOC_PAGES: readonly string[] = readdirSync(join(packageRoot(), 'docs'), {

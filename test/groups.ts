@@ -17,7 +17,7 @@ const COMPILED = join(import.meta.dirname, '..');
  */
 const ISOLATED = [
   'test/unit/cluster/fields.test.js',
-  'test/unit/manager/teams.test.js',
+  'test/unit/manager/security/teams.test.js',
   'test/unit/shell/clock.test.js',
 ];
 /** The slow cases of these are so long that one process would leave the other cores idle. */

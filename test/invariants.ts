@@ -1,53 +1,53 @@
-import { scopedKey } from '../src/cluster/state/unique-keys.js';
-import { isFree, mayRunAgain, MAX_RETAINED_ATTEMPTS } from '../src/model/attempts.js';
-import { listOpenChildren } from '../src/cluster/queries/history.js';
-import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import {
-  placeOf,
-  FINISHED,
-  NEW_STATUS,
-  SHARED_OPTIONS,
-  type Task,
-  OWN_OPTIONS,
-} from '../src/model/model.js';
-import { addDevices } from '../src/cluster/state/fit.js';
-import type { SchedulingClass } from '../src/cluster/state/entries.js';
-import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
-import { nextDeadline } from '../src/cluster/state/deadlines.js';
-import { isDeferred, getWaitingRun } from '../src/model/schedule.js';
-import { isBeforeRollout } from '../src/model/kind.js';
-import { invariant } from '../src/model/invariant.js';
-import { checkNamedQueues } from './queue-invariants.js';
-import { indexedPairs } from '../src/cluster/state/labels.js';
-import { dueAt, sameRequirements } from '../src/cluster/state/queue.js';
-import {
-  groupStart,
   decodePack,
   decodeRecord,
-  payloadKey,
+  groupStart,
   PAYLOAD_RANGE,
+  payloadKey,
 } from '../src/cluster/codec/records.js';
-import type { ClusterState, NodeEntry, TaskEntry } from '../src/cluster/state/state.js';
+import { listOpenChildren } from '../src/cluster/queries/history.js';
+import { nextDeadline } from '../src/cluster/state/deadlines.js';
+import type { SchedulingClass } from '../src/cluster/state/entries.js';
+import { sumOutcomes } from '../src/cluster/state/finished.js';
+import { addDevices } from '../src/cluster/state/fit.js';
+import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
+import { indexedPairs } from '../src/cluster/state/labels.js';
+import { headBytes, type PackSummary } from '../src/cluster/state/pack-header.js';
+import { payloadsOf } from '../src/cluster/state/payloads.js';
+import { dueAt, sameRequirements } from '../src/cluster/state/queue.js';
 import {
-  retainedKeyBytes,
+  diskBytes,
+  droppableBytes,
   nodeBytes,
   optionsBytes,
   optionsText,
+  retainedKeyBytes,
   scheduleBytes,
-  diskBytes,
-  waitBytes,
   taskBytes,
-  droppableBytes,
+  waitBytes,
 } from '../src/cluster/state/sizes.js';
-import { sumOutcomes } from '../src/cluster/state/finished.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../src/cluster/state/state.js';
+import { hasTexts } from '../src/cluster/state/texts.js';
+import { scopedKey } from '../src/cluster/state/unique-keys.js';
+import { countsTexts } from '../src/cluster/state/usage.js';
+import { ungroupedTasks } from '../src/cluster/state/walk.js';
+import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../src/model/attempts.js';
+import { invariant } from '../src/model/invariant.js';
+import { isBeforeRollout } from '../src/model/kind.js';
+import {
+  FINISHED,
+  NEW_STATUS,
+  OWN_OPTIONS,
+  placeOf,
+  SHARED_OPTIONS,
+  type Task,
+} from '../src/model/model.js';
+import { addToSum, groupBy } from '../src/model/multimap.js';
+import { getWaitingRun, isDeferred } from '../src/model/schedule.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
-import { payloadsOf } from '../src/cluster/state/payloads.js';
+import { checkNamedQueues } from './queue-invariants.js';
 import { checkSignals } from './signal-invariants.js';
-import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
-import { groupBy, addToSum } from '../src/model/multimap.js';
-import { hasTexts } from '../src/cluster/state/texts.js';
-import { countsTexts } from '../src/cluster/state/usage.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {

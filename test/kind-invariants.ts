@@ -1,6 +1,6 @@
 import { holdsTask } from '../src/cluster/codec/records.js';
-import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import { ALL_TASKS } from '../src/cluster/state/queues/paused.js';
+import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { invariant } from '../src/model/invariant.js';
 import { QUEUE_SETTINGS, queueOf } from '../src/model/queue.js';

@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
 import t from './exact-tap.js';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './support/package-root.js';
 
 const root = packageRoot();
 const SKIPPED = ['node_modules', 'dist', '.git', '.out', '.tap'];

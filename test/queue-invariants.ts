@@ -1,24 +1,24 @@
 import { getNodeReason } from '../src/cluster/queries/avoid.js';
+import { queueView } from '../src/cluster/queries/queues.js';
 import type { GroupEntry, QueueEntry, TaskEntry } from '../src/cluster/state/entries.js';
-import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
 import { delayReason, dueSinceMs } from '../src/cluster/state/queue.js';
+import { findGroupLimit } from '../src/cluster/state/queues/groups.js';
+import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
 import {
-  classBytes,
   bucketBytes,
+  classBytes,
   groupBytes,
   haltBytes,
   LANE_BYTES,
   QUEUE_BYTES,
 } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
-import { findStartBlocker } from '../src/cluster/state/queues/start-blockers.js';
-import { queueView } from '../src/cluster/queries/queues.js';
 import { awaitsRetry } from '../src/model/attempts.js';
-import { addToSum } from '../src/model/multimap.js';
-import { isStepRetry } from '../src/model/stored-history.js';
 import { invariant } from '../src/model/invariant.js';
 import { groupSeqOf, type Task } from '../src/model/model.js';
+import { addToSum } from '../src/model/multimap.js';
 import { QUEUE_SETTINGS, schedulingQueueOf } from '../src/model/queue.js';
+import { isStepRetry } from '../src/model/stored-history.js';
 
 /** Compares the counts and indexes of queues and groups with a scan of all tasks. */
 export function checkNamedQueues(state: ClusterState): void {

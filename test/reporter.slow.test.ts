@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from './exact-tap.js';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './support/package-root.js';
 
 /**
  * A failed `make test` ends with the failed tests and their errors, because a truncated log keeps

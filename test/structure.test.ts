@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import t from './exact-tap.js';
-import { packageRoot } from './package-root.js';
+import { packageRoot } from './support/package-root.js';
 
 const root = packageRoot();
 
@@ -55,7 +55,28 @@ const ARROWS: Record<string, readonly string[]> = {
     'system',
     'src/shared',
   ],
+  'src/terminal': [
+    'src/manager',
+    'src/client',
+    'src/protocol',
+    'src/model',
+    'storage',
+    'src/shared',
+  ],
+  'src/installer': [
+    'src/terminal',
+    'src/manager',
+    'src/client',
+    'src/protocol',
+    'src/model',
+    'storage',
+    'raft',
+    'system',
+    'src/shared',
+  ],
   'src/cli': [
+    'src/installer',
+    'src/terminal',
     'src/agent',
     'src/metrics',
     'src/manager',
@@ -109,6 +130,7 @@ const LAYERS: Record<string, readonly string[]> = {
     'backup',
     'api',
     'bootstrap',
+    'metrics',
   ],
 };
 const PURE = ['raft', 'src/cluster', 'src/model', 'src/scheduler', 'src/protocol'];
@@ -134,7 +156,7 @@ const ONE_IMPORTER: Record<string, string> = {
   dockerode: 'src/worker/executors/docker/client.ts',
   croner: 'src/manager/cron/next-run.ts',
   'temporal-polyfill': 'src/manager/cron/next-run.ts',
-  yaml: 'src/cli/lib/config/yaml.ts',
+  yaml: 'src/terminal/yaml.ts',
 };
 
 interface Source {
@@ -311,7 +333,13 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
     [
       /\bDate\.now\b|\bperformance\.now\b|(?<!response\.)\bset(?:Timeout|Interval|Immediate)\(/,
       'src/shared/clock.ts',
-      ['src/cli/', 'src/dashboard/', 'src/worker/executors/exec/exec.ts'],
+      [
+        'src/cli/',
+        'src/installer/',
+        'src/terminal/',
+        'src/dashboard/',
+        'src/worker/executors/exec/exec.ts',
+      ],
     ],
     [/\bMath\.random\b|\brandomBytes\b|\brandomUUID\b/, 'src/shared/random.ts', []],
   ];

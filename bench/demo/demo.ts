@@ -2,24 +2,34 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { cpus, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
+import { ProgressBar } from '../../src/cli/lib/progress.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { LocalCluster } from '../../test/local-cluster.js';
-import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
 import { packageRoot } from '../../src/shared/package.js';
-import { ProgressBar } from '../../src/cli/lib/progress.js';
-import { everyView, readJournals, getRecord, sameRevision } from './evidence.js';
-import { report } from './report.js';
-import { type Acknowledgement, judge, longestGap, type TaskRecord } from './verdict.js';
+import { colorize, formatCount, formatDuration } from '../../src/terminal/output.js';
+import {
+  everyView,
+  getRecord,
+  readJournals,
+  sameRevision,
+} from '../../test/support/demo/evidence.js';
+import {
+  type Acknowledgement,
+  judge,
+  longestGap,
+  type TaskRecord,
+} from '../../test/support/demo/verdict.js';
 import {
   digestAll,
   filesBelow,
+  getTask,
   HASH_COMMAND,
   type Piece,
   planPieces,
   seeded,
-  getTask,
-} from './work.js';
+} from '../../test/support/demo/work.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { report } from './report.js';
 
 /**
  * Three managers and four workers as real processes do real work while the leader and a worker are

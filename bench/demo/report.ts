@@ -1,7 +1,7 @@
-import { HASH_COMMAND } from './work.js';
-import { formatCount, formatDuration, colorize } from '../../src/cli/lib/output.js';
 import { formatTable } from '../../src/cli/lib/table.js';
-import type { Verdict } from './verdict.js';
+import { colorize, formatCount, formatDuration } from '../../src/terminal/output.js';
+import type { Verdict } from '../../test/support/demo/verdict.js';
+import { HASH_COMMAND } from '../../test/support/demo/work.js';
 
 export interface ReportInput {
   readonly verdict: Verdict;

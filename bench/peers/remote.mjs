@@ -1,4 +1,4 @@
-/** One request at a time over IPC: the same protocol as bench/support/processes.ts. */
+/** One request at a time over IPC: the same protocol as test/support/processes.ts. */
 export function serve(handle) {
   process.on('message', (request) => {
     handle(request).then(

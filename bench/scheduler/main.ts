@@ -10,17 +10,23 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../../test/package-root.js';
-import { number, printTable, progress, series, writeResult } from '../support/report.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { number, printTable, progress, series, writeResult } from '../../test/support/report.js';
+import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
+import { createBacklog, measureMs, runUnrelated } from '../../test/support/scheduler/cost.js';
+import {
+  type Arrival,
+  type FillResult,
+  fill,
+  mean,
+  replayArrivals,
+} from '../../test/support/scheduler/replay.js';
+import { seededRandom } from '../../test/support/seeded-random.js';
 import { drawChart, type Panel } from './chart.js';
-import { gpuNode, loadBuild, ReplayCluster } from './cluster.js';
-import { createBacklog, measureMs, runUnrelated } from './cost.js';
 import { replayEasy, withTimeouts } from './easy.js';
 import { measureSubmits } from './processes.js';
-import { type Arrival, fill, type FillResult, mean, replayArrivals } from './replay.js';
 import { findMissing, HOW_TO_GET_TRACES, readTraces } from './traces.js';
 import { replayUrgent } from './urgent.js';
-import { seededRandom } from '../../test/seeded-random.js';
 
 const { values } = parseArgs({
   options: {

@@ -1,7 +1,7 @@
 /** The latency of an unrelated submit at a real manager, without and with a parked backlog. */
 import { join } from 'node:path';
-import { waitFor } from '../support/processes.js';
-import { series } from '../support/report.js';
+import { waitFor } from '../../test/support/processes.js';
+import { series } from '../../test/support/report.js';
 
 const NODES = 300;
 const PENDING = 10_000;

@@ -4,8 +4,8 @@ import { createHash } from 'node:crypto';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { startAgent } from '../../src/agent/index.js';
-import { cpuMs } from './cpu-time.js';
-import { getAnonymousMiB } from './memory.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import { getAnonymousMiB } from '../../test/support/memory.js';
 
 const CALLERS = 256;
 const FAILS_EVERY = 100;

@@ -3,7 +3,7 @@
  * bench/peers/bullmq.mjs.
  */
 import { QuorateClient } from '../../src/client/index.js';
-import { serve } from './processes.js';
+import { serve } from '../../test/support/processes.js';
 import { type LoadResult, percentile } from './http-load.js';
 
 export interface ClientLoad {

@@ -5,7 +5,15 @@
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { request } from 'undici';
-import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
+import {
+  end,
+  freePorts,
+  remove,
+  type Started,
+  start,
+  temporary,
+  waitFor,
+} from '../../test/support/processes.js';
 
 export const installed = (program: string): boolean =>
   (process.env['PATH'] ?? '').split(delimiter).some((folder) => existsSync(join(folder, program)));

@@ -2,21 +2,22 @@
  * Thousands of workers in one process: real ones, except that their sockets are in the main thread.
  * They run no-ops, and tasks that hold their slot.
  */
+
+import type { Dial } from '../../src/protocol/worker-messages.js';
 import { systemClock } from '../../src/shared/clock.js';
 import { silentLogger } from '../../src/shared/logger.js';
-import type { Dial } from '../../src/protocol/worker-messages.js';
 import { systemRandom } from '../../src/shared/random.js';
-import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { WorkerKeys } from '../../src/worker/connection/keys.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';
-import type { ConnectionPort } from '../../src/worker/connection/port.js';
+import { WorkerKeys } from '../../src/worker/connection/keys.js';
 import {
-  ManagerConnections,
   type ConnectionCommand,
   type ConnectionEvent,
+  ManagerConnections,
 } from '../../src/worker/connection/manager-connections.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { createDialer } from '../../src/worker/connection/websocket.js';
-import { serve } from './processes.js';
+import { defineHandlers, Worker } from '../../src/worker/index.js';
+import { serve } from '../../test/support/processes.js';
 
 /** Starts workers for the nodes `NAME-0` and so on. Responds when the last one is registered. */
 export interface FleetCommand {

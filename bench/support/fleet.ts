@@ -4,10 +4,10 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
 import { createTrust } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
-import { cpuMs } from './cpu-time.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import { Remote, temporary } from '../../test/support/processes.js';
 import type { FleetCommand } from './fleet-load.js';
 import { type LongPass, longPasses } from './long-passes.js';
-import { Remote, temporary } from './processes.js';
 
 /** Three managers, by their ids from 1 on. */
 export interface FleetCluster {

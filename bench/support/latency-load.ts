@@ -4,8 +4,8 @@
  */
 import { QuorateClient } from '../../src/client/index.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
+import { serve } from '../../test/support/processes.js';
 import { type Arrivals, type Pickup, Pickups } from './latency.js';
-import { serve } from './processes.js';
 
 export interface PickupLoad extends Arrivals {
   readonly managers: readonly string[];

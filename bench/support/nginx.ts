@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../test/package-root.js';
-import { type Started, start } from './processes.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { type Started, start } from '../../test/support/processes.js';
 
 /**
  * Starts one process of nginx with the block of docs/operations/hosting.md, without TLS, and with

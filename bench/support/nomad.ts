@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { end, freePorts, remove, start, temporary, waitFor } from '../../test/support/processes.js';
 import { installed } from './etcd.js';
-import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
 import { getJson } from './quorate.js';
 
 /** They would call the metadata services of clouds. */

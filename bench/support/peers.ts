@@ -1,8 +1,8 @@
 /** The peers' load processes, in bench/peers (their packages are not ours). */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../test/package-root.js';
-import { Remote } from './processes.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { Remote } from '../../test/support/processes.js';
 
 const folder = join(packageRoot(), 'bench', 'peers');
 export const peersInstalled = (): boolean =>

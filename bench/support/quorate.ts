@@ -1,11 +1,11 @@
 /** The managers of a benchmark: a `LocalCluster` with the settings of production. */
 import { request } from 'undici';
 import type { Child } from '../../src/cli/lib/children.js';
-import { LocalCluster } from '../../test/local-cluster.js';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { DEFAULT_LIMITS } from '../../src/manager/shared/config.js';
 import type { Transport } from '../../src/protocol/transport.js';
-import { remove, temporary, waitFor } from './processes.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { remove, temporary, waitFor } from '../../test/support/processes.js';
 
 export async function getJson(url: string): Promise<unknown> {
   const response = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });

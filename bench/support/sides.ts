@@ -3,15 +3,23 @@
  * Their order alternates each round, and each window starts on an idle machine.
  */
 import { join } from 'node:path';
-import type { LocalCluster } from '../../test/local-cluster.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import type { LocalCluster } from '../../test/support/local-cluster.js';
+import { Remote } from '../../test/support/processes.js';
+import {
+  number,
+  printTable,
+  progress,
+  ratios,
+  type Series,
+  series,
+  spread,
+} from '../../test/support/report.js';
+import { atRest } from '../../test/support/stolen.js';
 import type { ClientLoad } from './client-load.js';
-import { cpuMs } from './cpu-time.js';
 import type { HttpLoad, LoadResult } from './http-load.js';
 import type { Pickup } from './latency.js';
 import type { PickupLoad } from './latency-load.js';
-import { Remote } from './processes.js';
-import { number, printTable, progress, ratios, type Series, series, spread } from './report.js';
-import { atRest } from './stolen.js';
 import type { Fleet } from './worker-fleet.js';
 
 /** One side of the comparison. */

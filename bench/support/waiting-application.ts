@@ -3,9 +3,15 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { startAgent } from '../../src/agent/index.js';
-import { cpuMs } from './cpu-time.js';
-import { getAnonymousMiB } from './memory.js';
-import { CALLERS, createReminder, DAY_MS, scatter, submitOrders } from './reminders.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import { getAnonymousMiB } from '../../test/support/memory.js';
+import {
+  CALLERS,
+  createReminder,
+  DAY_MS,
+  scatter,
+  submitOrders,
+} from '../../test/support/reminders.js';
 
 /** A manager shrinks its heap after five to ten seconds at rest. */
 const REST_MS = 14_000;

@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import type * as ClientModule from '../../src/client/index.js';
 import type * as WorkerModule from '../../src/worker/index.js';
-import { packageRoot } from '../../test/package-root.js';
-import { serve, waitFor } from './processes.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { serve, waitFor } from '../../test/support/processes.js';
 
 const load = (path: string) =>
   import(pathToFileURL(join(process.argv[2] ?? packageRoot(), 'dist/src', path)).href);

@@ -1,5 +1,5 @@
 # The three machines of the bookshop. See README.md.
-package: ../quorate-0.7.0.tgz
+package: ../quorate-0.8.0.tgz
 prepare: ./prepare.sh
 settings:
   allow: [exec]

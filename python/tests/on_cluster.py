@@ -1,4 +1,4 @@
-"""The client against three managers with TLS, which test/e2e/python-package.test.ts starts."""
+"""The client against three managers with TLS, which test/e2e/python/python-package.test.ts starts."""
 
 import asyncio
 import json

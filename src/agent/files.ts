@@ -1,8 +1,8 @@
 /** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
 import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { readLinkText, writeLinkText } from '../../system/entries.js';
 import { replaceFileSync } from '../../storage/files.js';
+import { readLinkText, writeLinkText } from '../../system/entries.js';
 import { getSocketPath, toSocketAddress } from '../client/unix-socket.js';
 
 /**

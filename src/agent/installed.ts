@@ -1,5 +1,5 @@
 /** Finds a dependency that the thread loads late, when a deployment may have replaced the packages. */
-import { existsSync, readFileSync, realpathSync, rmSync, lstatSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { readLinkText, writeLinkText } from '../../system/entries.js';

@@ -9,12 +9,12 @@ import { join } from 'node:path';
 import { createDirectory, openFailed } from '../../storage/directory.js';
 import { readIdentity } from '../../storage/peek.js';
 import { StorageError } from '../../storage/storage.js';
-import { releaseReserveForStartup } from '../manager/disk-watch.js';
+import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
+import { createOwnDirectory } from '../../system/root-directory.js';
+import { releaseReserveForStartup } from '../manager/shared/disk-watch.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
-import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
-import { createOwnDirectory } from '../../system/root-directory.js';
 import { getAgentFolder, getNodeFolder, toRealPath } from './files.js';
 import type { ManagerInfo, ManagerSetup, VolumePlan } from './messages.js';
 

@@ -1,11 +1,11 @@
 /** What an agent and the thread of its manager send to each other. */
 import type { MessagePort } from 'node:worker_threads';
 import { StorageError } from '../../storage/storage.js';
-import type { ThreadData } from '../worker/connection/thread.js';
-import type { LogLevel } from '../shared/logger.js';
 import type { ManagerOptions } from '../manager/options.js';
-import type { AgentAccess } from './files.js';
+import type { LogLevel } from '../shared/logger.js';
+import type { ThreadData } from '../worker/connection/thread.js';
 import type { VolumeShare } from '../worker/volumes/volume-locks.js';
+import type { AgentAccess } from './files.js';
 
 export interface ManagerSetup {
   readonly flags: ManagerOptions;

@@ -1,11 +1,11 @@
 /** What an agent does without being asked, and `quorate manager` leaves to its operator. */
 import { readIdentity } from '../../storage/peek.js';
-import { systemClock } from '../shared/clock.js';
 import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
 import { createInitIntent } from '../manager/bootstrap/prepare.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { parseToken } from '../protocol/token.js';
+import { systemClock } from '../shared/clock.js';
 import { systemRandom } from '../shared/random.js';
 
 /**

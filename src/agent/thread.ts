@@ -13,7 +13,6 @@ import { watchDirectory } from './directory-watch.js';
 import { getApiSocket, toRealPath, unmarkServing } from './files.js';
 import { recordInstallation } from './installed.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
-import { differentAgent } from './messages.js';
 import type {
   AgentMessage,
   ManagerInfo,
@@ -21,6 +20,7 @@ import type {
   ThreadSetup,
   VolumePlan,
 } from './messages.js';
+import { differentAgent } from './messages.js';
 import { toAgentFlags } from './settings.js';
 import { StoredFlags } from './stored-flags.js';
 import { recordMount } from './volumes-dir.js';
@@ -176,7 +176,10 @@ export class AgentThread {
     if (info.isAlone) await this.#dialer.loadWebSockets();
     // A manager with a port cannot start without its server.
     if (!this.#setup.usesSocket)
-      await Promise.all([import('../manager/api/http/server.js'), import('../manager/metrics.js')]);
+      await Promise.all([
+        import('../manager/api/http/server.js'),
+        import('../manager/metrics/create-metrics.js'),
+      ]);
     this.#post({
       type: 'ready',
       info: { ...info, address, directory: toRealPath(directory) },

@@ -1,11 +1,12 @@
 /** The agent's own admin token, which it gets from its manager's membership. */
-import { atNextPeriod, systemClock } from '../shared/clock.js';
-import type { Logger } from '../shared/logger.js';
+
 import { readConsoleKey } from '../manager/keys/console.js';
 import { hasSecret } from '../manager/keys/token.js';
 import type { RunningManager } from '../manager/manager.js';
 import { isPermanent, type QuorateError } from '../protocol/errors.js';
 import { formatToken, parseToken, SECRET_LENGTH } from '../protocol/token.js';
+import { atNextPeriod, systemClock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { readAccess } from './files.js';
 

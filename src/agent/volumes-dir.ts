@@ -3,8 +3,8 @@ import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { VOLUMES } from '../../storage/directory.js';
 import { syncPath } from '../../system/sync.js';
-import type { Logger } from '../shared/logger.js';
 import { ConfigError } from '../manager/shared/config.js';
+import type { Logger } from '../shared/logger.js';
 import { readNodeId } from '../worker/identity.js';
 import { getAgentFolder } from './files.js';
 

@@ -1,7 +1,7 @@
 /** The worker of an agent. */
 import { getSocketPath } from '../client/unix-socket.js';
-import type { Logger } from '../shared/logger.js';
 import { ConfigError } from '../manager/shared/config.js';
+import type { Logger } from '../shared/logger.js';
 import { systemRandom } from '../shared/random.js';
 import { StoredIdentity } from '../worker/identity.js';
 import type { WorkerCloseOptions, WorkerOptions } from '../worker/options.js';

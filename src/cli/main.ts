@@ -25,7 +25,7 @@ const SERVERS = ['agent', 'manager', 'worker', 'dev'];
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>
-    (await import('./lib/output.js')).exitOnOutputError(error),
+    (await import('../terminal/output.js')).exitOnOutputError(error),
   );
   process.stdout.write(text);
 }

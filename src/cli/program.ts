@@ -1,7 +1,7 @@
 import { Command, CommanderError } from 'commander';
-import { EXIT, ExitError, formatError, toExitCode } from './lib/exit.js';
-import { guardOutput } from './lib/output.js';
 import { packageVersion } from '../shared/package.js';
+import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.js';
+import { guardOutput } from '../terminal/output.js';
 import {
   DESCRIPTION,
   GROUPS,

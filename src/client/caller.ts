@@ -1,13 +1,13 @@
-import { type Clock, systemClock } from '../shared/clock.js';
-import { type ErrorCode, QuorateError, fromProblem } from '../protocol/errors.js';
+import { type ErrorCode, fromProblem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { UnaryTransport } from '../protocol/transport.js';
+import { type Clock, systemClock } from '../shared/clock.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import { parseDurationOption } from './duration.js';
-import { type List, createList } from './list.js';
+import { createList, type List } from './list.js';
 import { Managers } from './managers.js';
-import { type OperationResult, type RetryContext, type RetryLimits, execute } from './retry.js';
+import { execute, type OperationResult, type RetryContext, type RetryLimits } from './retry.js';
 import { withPayloads } from './submit-batcher.js';
 
 export interface ClientOptions {

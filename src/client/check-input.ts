@@ -1,6 +1,6 @@
+import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../model/model.js';
 import { InvalidInputError } from '../protocol/handlers.js';
-import { types } from 'node:util';
 
 /** Throws InvalidInputError if JSON would change or lose a part of an input that is not bytes. */
 export function checkJsonInput(handler: string, input: unknown): void {

@@ -1,7 +1,9 @@
-import type { ApplyOptions } from './services.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../model/error-groups.js';
-import { QuorateError, fromProblem } from '../protocol/errors.js';
+import { fromProblem, QuorateError } from '../protocol/errors.js';
+import type { EventView } from '../protocol/events.js';
 import type { QueryOf, ResponseOf } from '../protocol/http.js';
+import type { AuditEvent } from '../protocol/schemas/events.js';
+import type { ApplyResult, Manifest } from '../protocol/schemas/services.js';
 import type {
   CheckpointView,
   Explanation,
@@ -12,36 +14,34 @@ import type {
   TaskUpdate,
   TaskView,
 } from '../protocol/schemas/tasks.js';
+import { encodeValue } from '../shared/payload.js';
+import { randomString } from '../shared/random.js';
 import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
+import { Caller, type ClientOptions, checkFinite } from './caller.js';
+import { checkJsonInput } from './check-input.js';
 import { checkOptions } from './check-options.js';
 import { TasksRejectedError, toErrorCode, toRejectedResult, withTaskId } from './errors.js';
+import { type EventOptions, follow } from './events.js';
 import type { AnyRun, ByHandler, TaskWithId, WithDates } from './handler-types.js';
 import { getSuccessor } from './join.js';
+import { createList, type List } from './list.js';
 import { type LogChunk, type LogOptions, readLog } from './logs.js';
 import { toQuery } from './request.js';
-import { estimateBytes, SubmitBatcher, withPayload } from './submit-batcher.js';
-import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
-import { Caller, type ClientOptions, checkFinite } from './caller.js';
-import { type List, createList } from './list.js';
-import { encodeValue } from '../shared/payload.js';
-import { checkJsonInput } from './check-input.js';
-import { randomString } from '../shared/random.js';
-import type { AuditEvent } from '../protocol/schemas/events.js';
-import type { EventView } from '../protocol/events.js';
-import { type EventOptions, follow } from './events.js';
-import type { ApplyResult, Manifest } from '../protocol/schemas/services.js';
+import { ApplicationsApi } from './resources/applications.js';
 import { CaApi } from './resources/ca.js';
 import { ClusterApi } from './resources/cluster.js';
 import { ManagersApi } from './resources/managers.js';
 import { NodesApi } from './resources/nodes.js';
 import { QueuesApi } from './resources/queues.js';
 import { SchedulesApi } from './resources/schedules.js';
+import { SecretsApi } from './resources/secrets.js';
 import { ServicesApi } from './resources/services.js';
 import { TokensApi } from './resources/tokens.js';
-import { ApplicationsApi } from './resources/applications.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
-import { SecretsApi } from './resources/secrets.js';
+import type { ApplyOptions } from './services.js';
+import { estimateBytes, SubmitBatcher, withPayload } from './submit-batcher.js';
+import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
 
 /** Selects tasks, which must match all given fields. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;

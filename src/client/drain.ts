@@ -1,10 +1,10 @@
-import { type Clock, sleep } from '../shared/clock.js';
 import type { TaskTemplate } from '../model/model.js';
 import { findSingleWriterMount } from '../model/service.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
+import { type Clock, sleep } from '../shared/clock.js';
 
 export interface DrainOptions {
   /** After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. */

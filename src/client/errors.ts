@@ -1,8 +1,8 @@
+import { formatErrorChain, formatStack } from '../model/error-text.js';
 import type { SerializedError } from '../model/model.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
-import { formatErrorChain, formatStack } from '../model/error-text.js';
-import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>

@@ -1,9 +1,9 @@
 import type { EventAction, EventKind, EventType } from '../model/event-types.js';
+import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
-import { CompactedError, QuorateError, fromProblem } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
 import { jitter } from '../shared/random.js';
-import { RETRYABLE_CODES, pause, type RetryContext } from './retry.js';
+import { pause, RETRYABLE_CODES, type RetryContext } from './retry.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {

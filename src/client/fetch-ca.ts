@@ -1,6 +1,6 @@
-import type { RequestResult } from '../protocol/transport.js';
 import { PROXY_HINT, QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
+import type { RequestResult } from '../protocol/transport.js';
 import type { Redirect } from './pool.js';
 import { HttpTransport } from './transport.js';
 

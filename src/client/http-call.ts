@@ -1,5 +1,5 @@
 import type { Transport } from '../protocol/transport.js';
-import { type Download, type HttpTransportOptions, HttpTransport } from './transport.js';
+import { type Download, HttpTransport, type HttpTransportOptions } from './transport.js';
 import { createTrust } from './trust.js';
 
 export type { HttpTransportOptions };

@@ -1,82 +1,18 @@
-export type { BulkFilter, BulkResult } from './bulk.js';
-export type { Clock, Timer } from '../shared/clock.js';
-export type { Transport, RequestResult } from '../protocol/transport.js';
-export type { EventKind, EventType, EventAction } from '../model/event-types.js';
-export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
-export type { AuditEvent } from '../protocol/schemas/events.js';
-export type { EventView } from '../protocol/events.js';
-export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
-export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
-export type {
-  CheckpointView,
-  Explanation,
-  RetriedTask,
-  SubmitResult,
-  TaskRequest,
-  TaskUpdate,
-  PurgeFilter,
-  TaskView,
-} from '../protocol/schemas/tasks.js';
-export type { NodeView } from '../protocol/schemas/nodes.js';
-export { InvalidInputError } from '../protocol/handlers.js';
-export { InvalidPayloadError } from '../shared/payload.js';
-export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { Alert, AlertCode } from '../model/alert.js';
-export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
+export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
+export type { EventAction, EventKind, EventType } from '../model/event-types.js';
+export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors.js';
+export type { EventView } from '../protocol/events.js';
+export { InvalidInputError } from '../protocol/handlers.js';
+export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
+export type { AuditEvent } from '../protocol/schemas/events.js';
+export type { TerminalSize } from '../protocol/schemas/exec.js';
+export type { Verification } from '../protocol/schemas/managers.js';
+export type { NodeView } from '../protocol/schemas/nodes.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { GroupView, QueueOptions, QueueView } from '../protocol/schemas/queues.js';
-export type { Verification } from '../protocol/schemas/managers.js';
-export type { VerifyOptions } from './verify.js';
-export type { Random } from '../shared/random.js';
-export type {
-  ErrorGroupList,
-  FailureFilter,
-  TaskFilter,
-  TaskPage,
-} from './client.js';
-export type { List } from './list.js';
-export type { CaApi } from './resources/ca.js';
-export type { ClusterApi } from './resources/cluster.js';
-export type { ManagersApi } from './resources/managers.js';
-export type { NodesApi } from './resources/nodes.js';
-export type { QueuesApi } from './resources/queues.js';
-export type { SchedulesApi } from './resources/schedules.js';
-export type { ServicesApi } from './resources/services.js';
-export type { TokensApi } from './resources/tokens.js';
-export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
-export type { SecretsApi } from './resources/secrets.js';
-export type { VolumesApi } from './resources/volumes.js';
-export type { WorkflowsApi } from './resources/workflows.js';
-export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';
-export {
-  type ClientMiddleware,
-  type TaskOptions,
-  QuorateClient,
-  type QuorateClientOptions,
-  type ScheduleOptions,
-} from './quorate-client.js';
-export { TaskFailedError, TasksRejectedError } from './errors.js';
-export type { TypedTaskRequest } from './handler-types.js';
-export type { EventOptions } from './events.js';
-export type { LogOptions, LogChunk, LogOffset } from './logs.js';
-export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
-export { toTaskId } from './task-id.js';
-export { AddressError } from './managers.js';
-export type {
-  TaskHandle,
-  Workflow,
-  WorkflowDependency,
-  WorkflowOptions,
-  WorkflowTaskOptions,
-} from './workflow.js';
-export type {
-  SubmittedWorkflow,
-  WorkflowGraph,
-  WorkflowStage,
-  WorkflowTask,
-  WorkflowView,
-} from '../protocol/schemas/workflows.js';
-export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
+export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
+export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';
 export type {
   ApplyResult,
   InstanceView,
@@ -86,7 +22,71 @@ export type {
   ServiceSummary,
   ServiceView,
 } from '../protocol/schemas/services.js';
-export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';
+export type {
+  CheckpointView,
+  Explanation,
+  PurgeFilter,
+  RetriedTask,
+  SubmitResult,
+  TaskRequest,
+  TaskUpdate,
+  TaskView,
+} from '../protocol/schemas/tasks.js';
+export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
 export type { VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
+export type {
+  SubmittedWorkflow,
+  WorkflowGraph,
+  WorkflowStage,
+  WorkflowTask,
+  WorkflowView,
+} from '../protocol/schemas/workflows.js';
+export type { RequestResult, Transport } from '../protocol/transport.js';
+export type { Clock, Timer } from '../shared/clock.js';
+export { InvalidPayloadError } from '../shared/payload.js';
+export type { Random } from '../shared/random.js';
+export type { BulkFilter, BulkResult } from './bulk.js';
+export type {
+  ErrorGroupList,
+  FailureFilter,
+  TaskFilter,
+  TaskPage,
+} from './client.js';
+export { TaskFailedError, TasksRejectedError } from './errors.js';
+export type { EventOptions } from './events.js';
 export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
-export type { TerminalSize } from '../protocol/schemas/exec.js';
+export type { TypedTaskRequest } from './handler-types.js';
+export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
+export type { List } from './list.js';
+export type { LogChunk, LogOffset, LogOptions } from './logs.js';
+export { AddressError } from './managers.js';
+export {
+  type ClientMiddleware,
+  QuorateClient,
+  type QuorateClientOptions,
+  type ScheduleOptions,
+  type TaskOptions,
+} from './quorate-client.js';
+export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
+export type { CaApi } from './resources/ca.js';
+export type { ClusterApi } from './resources/cluster.js';
+export type { ManagersApi } from './resources/managers.js';
+export type { NodesApi } from './resources/nodes.js';
+export type { QueuesApi } from './resources/queues.js';
+export type { SchedulesApi } from './resources/schedules.js';
+export type { SecretsApi } from './resources/secrets.js';
+export type { ServicesApi } from './resources/services.js';
+export type { TokensApi } from './resources/tokens.js';
+export type { VolumesApi } from './resources/volumes.js';
+export type { WorkflowsApi } from './resources/workflows.js';
+export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
+export { toTaskId } from './task-id.js';
+export type { VerifyOptions } from './verify.js';
+export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';
+export type {
+  TaskHandle,
+  Workflow,
+  WorkflowDependency,
+  WorkflowOptions,
+  WorkflowTaskOptions,
+} from './workflow.js';

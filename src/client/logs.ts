@@ -1,7 +1,7 @@
-import { type Clock, sleep } from '../shared/clock.js';
-import type { LogPage, LogOffset } from '../protocol/schemas/logs.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
+import type { LogOffset, LogPage } from '../protocol/schemas/logs.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import { splitByStream, splitByTime } from './output.js';
 
 export type { LogOffset };

@@ -1,13 +1,13 @@
-import type { Clock, Timer } from '../shared/clock.js';
-import type { UnaryTransport, RequestResult, Unreachable } from '../protocol/transport.js';
-import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
-import type { Problem } from '../protocol/errors.js';
-import type { LeaderResponse } from '../protocol/schemas/cluster.js';
-import { jitter, type Random } from '../shared/random.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
+import type { Problem } from '../protocol/errors.js';
+import { DEFAULT_RETRY_WINDOW_MS } from '../protocol/routes.js';
+import type { LeaderResponse } from '../protocol/schemas/cluster.js';
+import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
+import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/transport.js';
+import type { Clock, Timer } from '../shared/clock.js';
+import { jitter, type Random } from '../shared/random.js';
 import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
 import { getSocketPath } from './unix-socket.js';
-import { DEFAULT_RETRY_WINDOW_MS } from '../protocol/routes.js';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at

@@ -1,7 +1,7 @@
+import { types } from 'node:util';
 import { v7 } from 'uuid';
-import { type Clock, systemClock } from '../shared/clock.js';
+import { SCHEDULE_ROWS } from '../model/options/schedule.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { UnaryTransport } from '../protocol/transport.js';
 import {
   type Handlers,
   type InputOf,
@@ -12,30 +12,30 @@ import {
 } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schemas/schedules.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
+import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
+import type { UnaryTransport } from '../protocol/transport.js';
+import { type Clock, systemClock } from '../shared/clock.js';
 import { type Random, systemRandom, uuidBytes } from '../shared/random.js';
-import { Client } from './client.js';
 import type { ClientOptions } from './caller.js';
-import { SchedulesApi } from './resources/schedules.js';
-import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
+import { checkJsonInput } from './check-input.js';
+import { checkOptions, type OptionNames } from './check-options.js';
+import { Client } from './client.js';
+import { TaskFailedError, TasksRejectedError, toRejectedResult } from './errors.js';
+import { GroupOrder, getOrderKey } from './group-order.js';
 import type {
   AnyRun,
   HandlerArgs,
-  TaskWithId,
   RequestOf,
   RunOf,
+  TaskWithId,
   WithDates,
 } from './handler-types.js';
 import { createHttpTransport } from './http-call.js';
-import { checkJsonInput } from './check-input.js';
-import { checkOptions, type OptionNames } from './check-options.js';
-import { TaskFailedError, TasksRejectedError, toRejectedResult } from './errors.js';
-import type { WaitOptions } from './wait.js';
 import { isSharedTask } from './join.js';
-import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
+import { SchedulesApi } from './resources/schedules.js';
+import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
+import type { WaitOptions } from './wait.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
-import { SCHEDULE_ROWS } from '../model/options/schedule.js';
-import { types } from 'node:util';
-import { getOrderKey, GroupOrder } from './group-order.js';
 
 /**
  * A function that wraps the submit of each task. The task already has its id at that point. Call

@@ -1,11 +1,11 @@
 import { types } from 'node:util';
-import type { WithDates } from './handler-types.js';
+import { stringifyJson } from '../model/json-numbers.js';
 import type { Problem } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import type { Route } from '../protocol/routes/route.js';
 import { type RouteName, routes } from '../protocol/routes.js';
+import type { WithDates } from './handler-types.js';
 import { errorMessage, rejected } from './response.js';
-import { stringifyJson } from '../model/json-numbers.js';
 
 /** An encoded HTTP request. */
 export interface EncodedRequest {

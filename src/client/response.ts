@@ -1,16 +1,16 @@
-import type { RequestResult, Unreachable } from '../protocol/transport.js';
 import {
   API_ERRORS,
+  type ErrorCode,
+  errorToProblem,
   PROXY_HINT,
-  TOKEN_HINT,
   type Problem,
   problem,
   QuorateError,
-  errorToProblem,
-  type ErrorCode,
+  TOKEN_HINT,
 } from '../protocol/errors.js';
 import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
+import type { RequestResult, Unreachable } from '../protocol/transport.js';
 
 export const unreachable = (sent: boolean, reason: string): Unreachable => ({
   kind: 'unreachable',

@@ -1,11 +1,11 @@
-import type { Clock } from '../shared/clock.js';
-import type { UnaryTransport, RequestResult } from '../protocol/transport.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
-import type { ResponseOf, RequestInput } from '../protocol/http.js';
+import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import { isWrite, type RouteName, routes } from '../protocol/routes.js';
+import type { RequestResult, UnaryTransport } from '../protocol/transport.js';
+import type { Clock } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
-import type { Managers } from './managers.js';
 import { parseDurationOption } from './duration.js';
+import type { Managers } from './managers.js';
 
 export interface RetryContext {
   readonly transport: UnaryTransport;

@@ -1,9 +1,9 @@
-import { type Clock, sleep } from '../shared/clock.js';
 import { isPreflightId } from '../model/kind.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ServiceView } from '../protocol/schemas/services.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import { parseDurationOption } from './duration.js';
-import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The options of `services.waitFor`. */
 export interface RolloutOptions {

@@ -1,11 +1,11 @@
-import type { Clock } from '../shared/clock.js';
 import type { SerializedValue } from '../model/payload.js';
-import { encodeValue } from '../shared/payload.js';
-import { QuorateError, fromProblem, formatFieldProblem } from '../protocol/errors.js';
+import { formatFieldProblem, fromProblem, QuorateError } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
-import { RETRYABLE_CODES, type RetryContext, execute, overloadBackoffMs, pause } from './retry.js';
+import type { Clock } from '../shared/clock.js';
+import { encodeValue } from '../shared/payload.js';
 import { toRejectedResult } from './errors.js';
 import { getOrderKey } from './group-order.js';
+import { execute, overloadBackoffMs, pause, RETRYABLE_CODES, type RetryContext } from './retry.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {

@@ -1,26 +1,26 @@
-import { type ClientRequest, type IncomingMessage, request as httpRequest } from 'node:http';
-import { type Clock, systemClock } from '../shared/clock.js';
-import type {
-  RequestOptions,
-  Transport,
-  RequestResult,
-  StreamResult,
-  WatchOptions,
-} from '../protocol/transport.js';
+import { type ClientRequest, request as httpRequest, type IncomingMessage } from 'node:http';
+import { type NumberParser, toBigInt } from '../model/json-numbers.js';
 import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
-import { FORWARDED_HEADER, PAYLOADS_HEADER, type RouteName, routes } from '../protocol/routes.js';
 import type { Route } from '../protocol/routes/route.js';
-import { bearer, pinsCa } from '../protocol/token.js';
+import { FORWARDED_HEADER, PAYLOADS_HEADER, type RouteName, routes } from '../protocol/routes.js';
 import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
+import { bearer, pinsCa } from '../protocol/token.js';
+import type {
+  RequestOptions,
+  RequestResult,
+  StreamResult,
+  Transport,
+  WatchOptions,
+} from '../protocol/transport.js';
+import { type Clock, systemClock } from '../shared/clock.js';
+import { decodeToValues } from '../shared/payload.js';
 import { parseDurationOption } from './duration.js';
-import { toUnreachable, parseResponse, unreachable, rejected } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Redirect, type Trust } from './pool.js';
 import { type EncodedRequest, encodeRequest } from './request.js';
-import { type NumberParser, toBigInt } from '../model/json-numbers.js';
-import { decodeToValues } from '../shared/payload.js';
+import { parseResponse, rejected, toUnreachable, unreachable } from './response.js';
 
 /** The options of `createHttpTransport`. */
 export interface HttpTransportOptions {

@@ -1,6 +1,6 @@
-import { type Clock, sleep } from '../shared/clock.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Verification } from '../protocol/schemas/managers.js';
+import { type Clock, sleep } from '../shared/clock.js';
 import { parseDurationOption } from './duration.js';
 
 /** The options of `verify`. */

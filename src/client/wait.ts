@@ -1,15 +1,15 @@
 import { setMaxListeners } from 'node:events';
-import type { Clock } from '../shared/clock.js';
+import { isId } from '../model/ids.js';
 import type { Progress } from '../model/model.js';
-import { checkOptions } from './check-options.js';
+import { shareAcrossCopies } from '../model/shared-class.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
-import { parseDurationOption } from './duration.js';
+import type { Clock } from '../shared/clock.js';
 import type { Caller } from './caller.js';
+import { checkOptions } from './check-options.js';
+import { parseDurationOption } from './duration.js';
 import { withTaskId } from './errors.js';
-import { isId } from '../model/ids.js';
 import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
-import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** The options of `getTask` and `workflows.get`. */
 export interface GetTaskOptions {

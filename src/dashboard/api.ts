@@ -1,7 +1,7 @@
-import { type FieldProblem, type Problem, formatFieldProblem } from '../protocol/errors.js';
-import type { ResponseOf, BodyOf, ParamsOf, QueryOf } from '../protocol/http.js';
-import { type JsonRoute, routes } from '../protocol/routes.js';
 import { parseDocument, stringifyJson } from '../model/json-numbers.js';
+import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
+import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
+import { type JsonRoute, routes } from '../protocol/routes.js';
 import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */

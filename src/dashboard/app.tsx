@@ -1,14 +1,14 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/schemas/overview.js';
+import { type ApiError, callApi } from './api.js';
+import { follow } from './follow.js';
 import { Frame } from './frame.js';
+import { usePolling, useQuery } from './hooks.js';
 import { Page } from './page.js';
 import { useLocation } from './router.js';
-import { callApi, type ApiError } from './api.js';
-import { follow } from './follow.js';
-import { useQuery, usePolling } from './hooks.js';
-import type { ViewProps } from './view-props.js';
 import { syncClock } from './text.js';
+import type { ViewProps } from './view-props.js';
 import { Login } from './views/login.js';
 
 const POLL_MS = 2000;

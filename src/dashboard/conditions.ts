@@ -3,8 +3,8 @@ import {
   type Condition,
   listReasons,
   type PendingCondition,
-  REASON_NAMES,
   type PendingFilter,
+  REASON_NAMES,
 } from '../model/task-condition.js';
 import type { QueueSummary } from '../protocol/schemas/overview.js';
 

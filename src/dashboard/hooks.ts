@@ -1,7 +1,7 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { ResponseOf } from '../protocol/http.js';
 import type { JsonRoute } from '../protocol/routes.js';
-import { callApi, type ApiInput, ApiError } from './api.js';
+import { ApiError, type ApiInput, callApi } from './api.js';
 
 export interface QueryState<Data> {
   /** The last response, or null before the first. It is kept while later requests fail. */

@@ -1,27 +1,27 @@
 /** The second stage of a manager's start: the API around a running replica, without any port. */
 import { createHttpTransport } from '../client/http-call.js';
-import type { ManagerConfig } from './shared/config.js';
-import { scheduleBackups, type BackupSchedule } from './backup/schedule.js';
+import type { MetricsPage } from '../metrics/page.js';
 import { Authorizer } from './api/access/authorizer.js';
 import { ANONYMOUS } from './api/access/roles.js';
-import { syncCas } from './bootstrap/keyring.js';
+import type { ApiHandlers } from './api/api.js';
 import { createHandlers } from './api/handlers/handlers.js';
-import { LocalServer, type LocalServerOptions } from './api/local.js';
 import { BodyBudget } from './api/http/body-budget.js';
 import { Replies } from './api/http/replies.js';
 import type { HttpStats } from './api/http/server.js';
+import { LocalServer, type LocalServerOptions } from './api/local.js';
 import { WorkerGateway } from './api/workers/gateway.js';
-import { WorkerRequests } from './api/workers/requests.js';
 import { createGatewaySource } from './api/workers/relay.js';
-import type { MetricsPage } from '../metrics/page.js';
-import { readLastWriteAlert } from './last-write.js';
+import { WorkerRequests } from './api/workers/requests.js';
+import { type BackupSchedule, scheduleBackups } from './backup/schedule.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
+import { syncCas } from './bootstrap/keyring.js';
 import { newConsoleKey } from './keys/console.js';
-import type { Replica } from './replica/replica.js';
+import { readLastWriteAlert } from './last-write.js';
 import type { ManagerContext } from './lifecycle.js';
+import type { Replica } from './replica/replica.js';
+import type { ManagerConfig } from './shared/config.js';
 import type { ReplicaParts } from './start-replica.js';
-import type { ApiHandlers } from './api/api.js';
 
 export interface Api {
   /** What all servers of the API share. */
@@ -172,7 +172,7 @@ function loadMetricsOnDemand(
   const { replies, backups, servers } = sources;
   let page: MetricsPage | null = null;
   return async () => {
-    const { createMetrics } = await import('./metrics.js');
+    const { createMetrics } = await import('./metrics/create-metrics.js');
     if (page !== null) return page;
     page = createMetrics({
       responses: replies.counts,

@@ -1,9 +1,9 @@
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import type { Random } from '../shared/random.js';
-import type { ManagerConfig } from './shared/config.js';
 import type { Keyring } from './keys/keyring.js';
 import type { FatalCode } from './peers/handshake.js';
+import type { ManagerConfig } from './shared/config.js';
 
 /** What every stage of a manager's start gets. */
 export interface ManagerContext {

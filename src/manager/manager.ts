@@ -1,24 +1,24 @@
 import { openFailed } from '../../storage/directory.js';
 import { getSocketPath } from '../client/unix-socket.js';
+import { residentBytes } from '../cluster/state/usage.js';
+import type { MetricsPage } from '../metrics/page.js';
+import { bearer } from '../protocol/token.js';
+import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { type Logger, stderrLogger } from '../shared/logger.js';
-import { type Random, systemRandom } from '../shared/random.js';
-import type { ManagerConfig } from './shared/config.js';
-import type { Keyring } from './keys/keyring.js';
-import type { LocalServer } from './api/local.js';
-import { trimHeap } from './heap-trim.js';
-import { openLocalSocket } from './api/workers/local-socket.js';
-import type { MetricsPage } from '../metrics/page.js';
-import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
-import type { Replica } from './replica/replica.js';
 import { packageVersion } from '../shared/package.js';
-import { residentBytes } from '../cluster/state/usage.js';
-import { fitToMachine } from './sizing.js';
-import { bearer } from '../protocol/token.js';
-import { Lifecycle } from './lifecycle.js';
-import { type FirstStart, type ReplicaParts, startReplica } from './start-replica.js';
+import { type Random, systemRandom } from '../shared/random.js';
+import type { LocalServer } from './api/local.js';
+import { openLocalSocket } from './api/workers/local-socket.js';
 import { asManager, createApi } from './create-api.js';
-import { serveApi, importHttp } from './serve-api.js';
+import { trimHeap } from './heap-trim.js';
+import type { Keyring } from './keys/keyring.js';
+import { Lifecycle } from './lifecycle.js';
+import type { Replica } from './replica/replica.js';
+import { importHttp, serveApi } from './serve-api.js';
+import type { ManagerConfig } from './shared/config.js';
+import { fitToMachine } from './sizing.js';
+import { type FirstStart, type ReplicaParts, startReplica } from './start-replica.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
@@ -79,7 +79,7 @@ export async function startManager(
   try {
     // Loading takes too long for a manager that already takes part in elections.
     if (getSocketPath(config.at.api) === null)
-      await Promise.all([importHttp(), import('./metrics.js')]);
+      await Promise.all([importHttp(), import('./metrics/create-metrics.js')]);
     const parts = await startReplica(context, first);
     const { replica } = parts;
     lifecycle.onStop(startHeapTrim(parts, clock));

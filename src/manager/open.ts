@@ -1,17 +1,17 @@
+import { PeerStore } from '../../storage/peer-book.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
-import { PeerStore } from '../../storage/peer-book.js';
-import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
+import { packageVersion } from '../shared/package.js';
+import { systemRandom } from '../shared/random.js';
+import { enterCluster, readIntent, readJoinToken, removeIntent } from './bootstrap/enter.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
 import { requireOwner } from './bootstrap/owner.js';
-import { releaseReserveForStartup } from './disk-watch.js';
-import { systemRandom } from '../shared/random.js';
-import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
+import { hasJoined, parseAddressBook } from './members/address-book.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
-import { packageVersion } from '../shared/package.js';
 import type { ManagerSettings } from './shared/config.js';
+import { releaseReserveForStartup } from './shared/disk-watch.js';
 
 export interface OpenOptions {
   /** Creates a logger for the manager with this name. */

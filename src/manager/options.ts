@@ -1,9 +1,15 @@
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
+import { toSocketAddress } from '../client/unix-socket.js';
 import type { Retention } from '../cluster/state/event-log.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
-import { toSocketAddress } from '../client/unix-socket.js';
+import { parseDurationMs } from '../model/durations.js';
 import { isId } from '../model/ids.js';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
+import { parseBytes } from '../protocol/sizes.js';
+import { parseEndpoint } from '../shared/endpoint.js';
+import { isLoopback } from './api/http/host-check.js';
+import { readPem } from './keys/pem-files.js';
 import {
   CONTROLLER_NAMES,
   ConfigError,
@@ -11,20 +17,14 @@ import {
   DEFAULT_LIMITS,
   DEFAULT_TIMING,
   type Endpoint,
-  formatEndpoint,
   formatDurationFlag,
+  formatEndpoint,
   isAnyHost,
-  toFlag,
   type Limits,
   type ManagerSettings,
   type Timing,
+  toFlag,
 } from './shared/config.js';
-import { parseDurationMs } from '../model/durations.js';
-import { parseBytes } from '../protocol/sizes.js';
-import { isLoopback } from './api/http/host-check.js';
-import { readPem } from './keys/pem-files.js';
-import { parseEndpoint } from '../shared/endpoint.js';
-import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
 
 type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;
 

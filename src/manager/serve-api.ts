@@ -1,18 +1,18 @@
 /** The last stage of a manager's start: the ports of the API. */
 import { getSocketPath } from '../client/unix-socket.js';
-import type { Endpoint } from './shared/config.js';
 import type { Authorizer } from './api/access/authorizer.js';
+import { restrictToProxyPort } from './api/access/proxy-port.js';
 import { newestCaFingerprint } from './api/handlers/certificates.js';
-import { serveOnDemand } from './api/http/on-demand.js';
-import type { HttpServer } from './api/http/server.js';
 import { HostCheck } from './api/http/host-check.js';
+import { serveOnDemand } from './api/http/on-demand.js';
 import type { Health } from './api/http/operations.js';
+import type { HttpServer } from './api/http/server.js';
+import type { Api } from './create-api.js';
+import type { Lifecycle, ManagerContext } from './lifecycle.js';
 import { Readiness } from './replica/readiness.js';
 import type { Replica } from './replica/replica.js';
+import type { Endpoint } from './shared/config.js';
 import { listenError } from './shared/listen-error.js';
-import { restrictToProxyPort } from './api/access/proxy-port.js';
-import type { Lifecycle, ManagerContext } from './lifecycle.js';
-import type { Api } from './create-api.js';
 
 /** An agent without a port loads this code only when a command connects to its socket. */
 export const importHttp = () =>

@@ -1,5 +1,5 @@
-import { getDiskSize } from '../../storage/write-buffer.js';
 import type { Storage } from '../../storage/storage.js';
+import { getDiskSize } from '../../storage/write-buffer.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { DEFAULT_SETTINGS } from '../model/settings.js';

@@ -4,25 +4,25 @@ import type { Configuration } from '../../raft/entry.js';
 import type { ServerId } from '../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
-import { openLevelStorage, type LevelStorage } from '../../storage/level-storage.js';
-import { recordBoot, PeerStore } from '../../storage/peer-book.js';
+import { type LevelStorage, openLevelStorage } from '../../storage/level-storage.js';
+import { PeerStore, recordBoot } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
-import { uuidBytes, randomString } from '../shared/random.js';
-import type { ManagerConfig } from './shared/config.js';
-import { createWriteHistogram, timedStorage } from './timed-storage.js';
-import { DiskWatch } from './disk-watch.js';
-import { parseAddressBook, hasJoined } from './members/address-book.js';
-import { Members, type KnownBook } from './members/members.js';
+import { FinishedPreload } from '../cluster/state/restore.js';
+import { backlogBytes } from '../cluster/state/usage.js';
+import type { Histogram } from '../metrics/histogram.js';
+import { randomString, uuidBytes } from '../shared/random.js';
+import { type ManagerContext, RetiredError } from './lifecycle.js';
+import { hasJoined, parseAddressBook } from './members/address-book.js';
+import { type KnownBook, Members } from './members/members.js';
 import { explainRemoval } from './peers/check-peer.js';
 import { createTcpTransport, type TcpTransport } from './peers/peers.js';
 import { nextBoot } from './peers/starts.js';
 import { Replica } from './replica/replica.js';
+import type { ManagerConfig } from './shared/config.js';
+import { DiskWatch } from './shared/disk-watch.js';
 import { listenError } from './shared/listen-error.js';
-import { FinishedPreload } from '../cluster/state/restore.js';
-import { backlogBytes } from '../cluster/state/usage.js';
 import { warnOfSmallHeap } from './sizing.js';
-import { type ManagerContext, RetiredError } from './lifecycle.js';
-import type { Histogram } from '../metrics/histogram.js';
+import { createWriteHistogram, timedStorage } from './timed-storage.js';
 
 /** A disk's new membership in its cluster (bootstrap/). */
 export interface FirstStart {

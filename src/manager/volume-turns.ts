@@ -1,5 +1,5 @@
-import type { SchedulingClass } from '../cluster/state/entries.js';
 import { mounts } from '../cluster/queries/volumes.js';
+import type { SchedulingClass } from '../cluster/state/entries.js';
 import { isSuitable } from '../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';

@@ -1,5 +1,5 @@
-import type { Attempt, AttemptOutcome, Task } from './model.js';
 import { isJob } from './kind.js';
+import type { Attempt, AttemptOutcome, Task } from './model.js';
 import type { Preemption } from './preemption.js';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */

@@ -1,30 +1,30 @@
-import type { FileOrigin, OwnedKind } from './application.js';
-import type { VolumeRef } from './volume.js';
-import type {
-  InstanceStatus,
-  InstanceTemplate,
-  ServiceSettings,
-  ServiceChange,
-} from './service.js';
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
+import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
 import type { HistoryWrite, SuspendRequest } from './history.js';
-import type { SerializedValue } from './payload.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
-import type { ClusterTime } from './time.js';
 import type {
   AttemptResult,
+  FullSpec,
   NodeSpec,
   Progress,
   TaskState,
   TaskTemplate,
-  FullSpec,
 } from './model.js';
+import type { SerializedValue } from './payload.js';
+import type { Restrictions } from './permissions.js';
 import type { QueuePatch } from './queue.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
-import type { ClusterVersion } from './versions.js';
+import type {
+  InstanceStatus,
+  InstanceTemplate,
+  ServiceChange,
+  ServiceSettings,
+} from './service.js';
 import type { ClusterSettings } from './settings.js';
-import type { Restrictions } from './permissions.js';
+import type { ClusterTime } from './time.js';
+import type { ClusterVersion } from './versions.js';
+import type { VolumeRef } from './volume.js';
 
 /**
  * A change of the cluster in the log. One log entry has a CommandBatch. `apply` checks each

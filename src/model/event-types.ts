@@ -1,7 +1,7 @@
-import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
 import { ROLES } from './access.js';
 import type { Command } from './command.js';
 import { TASK_STATES } from './model.js';
+import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
 
 const TASK_EVENTS = [...TASK_STATES, 'changed', 'removed'] as const;
 

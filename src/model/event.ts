@@ -1,6 +1,6 @@
 import type { Revision } from './ids.js';
-import type { ClusterTime } from './time.js';
 import type { TaskState } from './model.js';
+import type { ClusterTime } from './time.js';
 
 /** Who did what to which entity. Never holds inputs, outputs or values of `env`. */
 export interface Event {

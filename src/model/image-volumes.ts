@@ -1,6 +1,6 @@
+import { listTmpfsTargets } from './options/engine.js';
 import type { InstanceTemplate, Service } from './service.js';
 import { volumesOf } from './volume.js';
-import { listTmpfsTargets } from './options/engine.js';
 
 export const MAX_IMAGE_VOLUMES = 8;
 export const MAX_IMAGE_VOLUME_CHARS = 128;

@@ -1,13 +1,13 @@
-import type { HistoryHeader, Suspension } from './stored-history.js';
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+import type { TaskKind } from './kind.js';
 import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS, WORKER_ROWS } from './options/task.js';
-import type { ClusterTime } from './time.js';
-import type { TaskKind } from './kind.js';
 import type { SerializedValue, StoredValue } from './payload.js';
 import type { Preemption } from './preemption.js';
 import type { PrefetchState } from './prefetch.js';
+import type { HistoryHeader, Suspension } from './stored-history.js';
+import type { ClusterTime } from './time.js';
 
 export type Json =
   | null

@@ -1,5 +1,5 @@
 import type { Role } from './access.js';
-import { findOutOfScope, runsOnlyHandlers, type Scope, inScope } from './scope.js';
+import { findOutOfScope, inScope, runsOnlyHandlers, type Scope } from './scope.js';
 import { listSecretIds, toSecretOwner } from './secret.js';
 
 /* Who may do what. The API, `apply` and the dashboard all ask these functions. */

@@ -1,7 +1,7 @@
-import type { ClusterTime } from './time.js';
+import type { TaskId } from './ids.js';
 import type { TaskKind } from './kind.js';
 import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
-import type { TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
 
 /** The queue of programs and containers that name none. */
 export const DEFAULT_QUEUE = 'default';

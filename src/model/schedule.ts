@@ -1,8 +1,8 @@
-import { createSpec, optionsOf, withOptions } from './spec.js';
+import { type ClockSegment, toWallTime } from './dates.js';
 import type { Revision, ScheduleId, TaskId } from './ids.js';
+import type { FullSpec, Task } from './model.js';
+import { createSpec, optionsOf, withOptions } from './spec.js';
 import type { ClusterTime, WallTime } from './time.js';
-import type { Task, FullSpec } from './model.js';
-import { toWallTime, type ClockSegment } from './dates.js';
 
 /** When tasks come due. Times are milliseconds since 1970. */
 export type Trigger =

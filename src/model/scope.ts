@@ -1,5 +1,5 @@
-import { queueOf } from './queue.js';
 import type { TaskLinks, WorkflowSpec } from './model.js';
+import { queueOf } from './queue.js';
 
 /** The queues of a token: names, or prefixes followed by `*`. undefined means all queues. */
 export type Scope = readonly string[] | undefined;

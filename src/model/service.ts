@@ -1,15 +1,15 @@
 import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addresses.js';
-import type { ReplicaPlaces } from './places.js';
 import type { FileOrigin } from './application.js';
-import { withOptions } from './spec.js';
-import { NODE_ID_LABEL, type Epoch, type NodeId, type Revision, type TaskId } from './ids.js';
-import type { Constraint, Mount, ParameterValues, TaskTemplate, FullSpec } from './model.js';
-import type { ClusterTime } from './time.js';
-import { fromTemplate } from './workflow.js';
+import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } from './ids.js';
+import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './model.js';
 import { SERVICE_ROWS } from './options/service.js';
-import { isSoleWriter, volumesOf } from './volume.js';
+import type { ReplicaPlaces } from './places.js';
 import type { RouteClaim, ServiceRoute } from './route.js';
 import type { SecretPins } from './secret.js';
+import { withOptions } from './spec.js';
+import type { ClusterTime } from './time.js';
+import { isSoleWriter, volumesOf } from './volume.js';
+import { fromTemplate } from './workflow.js';
 
 export const MAX_SERVICES = 1000;
 /** Valid as the host name of a container, and as a name in Traefik. Compose files often use `_`. */

@@ -1,5 +1,7 @@
 import type { TaskId } from './ids.js';
 import {
+  type FullSpec,
+  type FullTask,
   NEW_STATUS,
   NO_INPUT,
   OWN_OPTIONS,
@@ -10,8 +12,6 @@ import {
   type Task,
   type TaskSpec,
   type TaskStatus,
-  type FullSpec,
-  type FullTask,
 } from './model.js';
 import type { StoredValue } from './payload.js';
 

@@ -1,7 +1,7 @@
+import type { CheckpointValue, HistoryEntry, WaitKind } from './history.js';
 import type { Epoch, Revision, TaskId } from './ids.js';
 import type { SerializedValue } from './payload.js';
 import type { ClusterTime } from './time.js';
-import type { CheckpointValue, HistoryEntry, WaitKind } from './history.js';
 
 /* How managers store a history. See docs/internals/history.md. */
 

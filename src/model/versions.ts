@@ -1,8 +1,8 @@
 import type { AttemptResult, NodeSpec } from './model.js';
-import type { ClusterTime } from './time.js';
 import { versionsOf } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS } from './options/task.js';
+import type { ClusterTime } from './time.js';
 
 /**
  * The cluster version limits what may be written to the log and the records. It is part of the
@@ -21,7 +21,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.4.0', '0.5.0', '0.6.0', '0.7.0'],
+  releases: ['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),

@@ -3,7 +3,9 @@ import {
   type ArrayRange,
   type Condition,
   type Dependency,
+  FINISHED_STATES,
   type FinishedState,
+  type FullSpec,
   type LinkState,
   type Task,
   type TaskLinks,
@@ -11,8 +13,6 @@ import {
   type TaskState,
   type TaskTemplate,
   type WorkflowSpec,
-  FINISHED_STATES,
-  type FullSpec,
 } from './model.js';
 import { createSpec, withOptions } from './spec.js';
 import type { ClusterTime } from './time.js';

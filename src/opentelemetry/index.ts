@@ -11,8 +11,8 @@ import {
   trace,
 } from '@opentelemetry/api';
 import type { ClientMiddleware } from '../client/quorate-client.js';
-import { peekReason } from '../worker/executors/handler/abort.js';
 import type { StoppedError } from '../worker/executors/errors.js';
+import { peekReason } from '../worker/executors/handler/abort.js';
 import type { Middleware } from '../worker/executors/handler/middleware.js';
 import type { HandlerContext } from '../worker/index.js';
 

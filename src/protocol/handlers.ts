@@ -1,6 +1,6 @@
 import type { TaskState } from '../model/model.js';
-import type { TaskRequest } from './schemas/tasks.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
+import type { TaskRequest } from './schemas/tasks.js';
 
 /** The types of handlers, for workers that have them and clients that call them. */
 

@@ -1,29 +1,29 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { NODE_ORDERS } from '../model/node-order.js';
+import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
+import { MAX_BULK_IDS } from './routes/tasks.js';
+import { type RouteName, routes } from './routes.js';
+import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
 import * as cluster from './schemas/cluster.js';
-import { Duration, Id, TargetsResponseSchema, Closed, Query } from './schemas/common.js';
-import * as tasks from './schemas/tasks.js';
-import * as nodes from './schemas/nodes.js';
-import * as workers from './schemas/workers.js';
-import * as managers from './schemas/managers.js';
-import * as access from './schemas/access.js';
+import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
 import * as events from './schemas/events.js';
 import * as exec from './schemas/exec.js';
-import * as queues from './schemas/queues.js';
 import * as logs from './schemas/logs.js';
+import * as managers from './schemas/managers.js';
+import * as nodes from './schemas/nodes.js';
 import * as overview from './schemas/overview.js';
-import * as usage from './schemas/usage.js';
+import * as queues from './schemas/queues.js';
 import * as schedules from './schemas/schedules.js';
-import * as services from './schemas/services.js';
-import { type RouteName, routes } from './routes.js';
-import { MAX_BULK_IDS } from './routes/tasks.js';
-import * as workflows from './schemas/workflows.js';
-import * as waits from './schemas/waits.js';
 import * as secrets from './schemas/secrets.js';
+import * as services from './schemas/services.js';
+import * as tasks from './schemas/tasks.js';
+import * as usage from './schemas/usage.js';
 import * as volumes from './schemas/volumes.js';
-import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
+import * as waits from './schemas/waits.js';
+import * as workers from './schemas/workers.js';
+import * as workflows from './schemas/workflows.js';
 
 /** The schemas of the requests and responses of a route. */
 export interface Contract {

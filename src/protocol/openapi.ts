@@ -1,26 +1,26 @@
 import type { TSchema } from 'typebox';
-import * as access from './schemas/access.js';
-import * as event from './schemas/events.js';
-import * as log from './schemas/logs.js';
-import * as manager from './schemas/managers.js';
-import * as overview from './schemas/overview.js';
-import * as usage from './schemas/usage.js';
-import * as queue from './schemas/queues.js';
-import * as schedule from './schemas/schedules.js';
-import * as secrets from './schemas/secrets.js';
-import * as alerts from './schemas/alerts.js';
-import * as cluster from './schemas/cluster.js';
-import * as common from './schemas/common.js';
-import * as node from './schemas/nodes.js';
-import * as runs from './schemas/run.js';
-import * as task from './schemas/tasks.js';
-import * as stream from './schemas/streams.js';
-import * as worker from './schemas/workers.js';
-import * as workflow from './schemas/workflows.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
 import type { Route } from './routes/route.js';
-import { type RouteName, routes, RESOURCES } from './routes.js';
+import { RESOURCES, type RouteName, routes } from './routes.js';
+import * as access from './schemas/access.js';
+import * as alerts from './schemas/alerts.js';
+import * as cluster from './schemas/cluster.js';
+import * as common from './schemas/common.js';
+import * as event from './schemas/events.js';
+import * as log from './schemas/logs.js';
+import * as manager from './schemas/managers.js';
+import * as node from './schemas/nodes.js';
+import * as overview from './schemas/overview.js';
+import * as queue from './schemas/queues.js';
+import * as runs from './schemas/run.js';
+import * as schedule from './schemas/schedules.js';
+import * as secrets from './schemas/secrets.js';
+import * as stream from './schemas/streams.js';
+import * as task from './schemas/tasks.js';
+import * as usage from './schemas/usage.js';
+import * as worker from './schemas/workers.js';
+import * as workflow from './schemas/workflows.js';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {

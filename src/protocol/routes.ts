@@ -1,16 +1,16 @@
+import { allows, type Rights } from '../model/permissions.js';
 import { accessRoutes } from './routes/access.js';
 import { clusterRoutes } from './routes/cluster.js';
 import { eventRoutes } from './routes/events.js';
 import { nodeRoutes } from './routes/nodes.js';
 import { queueRoutes } from './routes/queues.js';
+import type { Route } from './routes/route.js';
 import { scheduleRoutes } from './routes/schedules.js';
+import { secretRoutes } from './routes/secrets.js';
 import { serviceRoutes } from './routes/services.js';
 import { taskRoutes } from './routes/tasks.js';
-import { workflowRoutes } from './routes/workflows.js';
-import type { Route } from './routes/route.js';
-import { allows, type Rights } from '../model/permissions.js';
 import { volumeRoutes } from './routes/volumes.js';
-import { secretRoutes } from './routes/secrets.js';
+import { workflowRoutes } from './routes/workflows.js';
 
 /** The routes of each resource, which is also their tag in OpenAPI. */
 export const RESOURCES = {

@@ -1,7 +1,7 @@
-import type { EventLine } from './events.js';
-import type { ResponseOf, RequestInput } from './http.js';
-import type { RouteName } from './routes.js';
 import type { Problem } from './errors.js';
+import type { EventLine } from './events.js';
+import type { RequestInput, ResponseOf } from './http.js';
+import type { RouteName } from './routes.js';
 import type { AssignmentUpdate } from './schemas/workers.js';
 
 /** The manager did not respond. */

@@ -36,35 +36,35 @@ import {
   hasBetterNode,
   isPaced,
 } from '../cluster/queries/avoid.js';
+import {
+  getDeadline,
+  getLastAttemptHold,
+  isOnLastAttempt,
+} from '../cluster/queries/last-attempts.js';
 import type {
   NodeEntry,
   QueueEntry,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
+import { findQueue } from '../cluster/state/queues/queue-table.js';
 import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
-import { ClassFeed } from './order/class-feed.js';
-import { type Bucket, type ClassIndex, parkedAt } from './order/class-index.js';
-import type { FirmReservation } from './room/firm-reservations.js';
-import type { FirstWriter, FirstWriters } from './room/first-writers.js';
+import type { ClusterTime } from '../model/time.js';
 import type { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import type { IndexedNode } from './nodes/node-group.js';
 import type { NodeIndex, NodeQuery } from './nodes/node-index.js';
-import type { NextTask, TaskOrder } from './order/order.js';
 import { takesOneSlot } from './nodes/packing.js';
+import { ClassFeed } from './order/class-feed.js';
+import { type Bucket, type ClassIndex, parkedAt } from './order/class-index.js';
+import type { NextTask, TaskOrder } from './order/order.js';
+import type { FirmReservation } from './room/firm-reservations.js';
+import type { FirstWriter, FirstWriters } from './room/first-writers.js';
 import type { Reservation, Reservations } from './room/reservations.js';
-import { findQueue } from '../cluster/state/queues/queue-table.js';
-import {
-  getDeadline,
-  getLastAttemptHold,
-  isOnLastAttempt,
-} from '../cluster/queries/last-attempts.js';
-import type { ClusterTime } from '../model/time.js';
 
 export interface Placement {
   readonly taskId: TaskId;

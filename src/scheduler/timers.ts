@@ -1,7 +1,7 @@
 import { dueAt } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../model/time.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
+import type { ClusterTime } from '../model/time.js';
 
 /** When time alone next changes which tasks wait, or where they may run; Infinity if never. */
 export function nextChangeAt({

@@ -1,12 +1,13 @@
 import { checkOptions } from '../client/check-options.js';
 import { parseDurationOption } from '../client/duration.js';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
-import { sleep, systemClock } from '../shared/clock.js';
-import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { nodeId, session } from '../model/ids.js';
+import { NO_RESULT } from '../model/model.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Handlers, NameOf, StepContext } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { type CodeOwner, getCurrentOwner } from '../worker/executors/handler/code-owner.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
 import type { WorkerOptions } from '../worker/options.js';
@@ -14,7 +15,6 @@ import { Worker } from '../worker/worker.js';
 import { connectInMemory, type MemoryConnection } from './memory-connection.js';
 import { ADDRESS, type MemoryManager, startMemoryManager } from './memory-manager.js';
 import { VirtualClock } from './virtual-clock.js';
-import { NO_RESULT } from '../model/model.js';
 
 /** The options of `createTestCluster`. */
 export interface TestClusterOptions<HandlerMap extends Handlers = Handlers> {

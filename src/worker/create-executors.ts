@@ -1,26 +1,26 @@
 import { existsSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isWindows } from '../../system/platform.js';
-import type { Capabilities } from '../model/model.js';
-import type { HandlerInfo } from './executors/handler/describe.js';
 import { isLoopback } from '../client/loopback.js';
+import type { Capabilities } from '../model/model.js';
+import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
-import type { Executors } from './task/launch.js';
+import { type CreatedHandlers, createHandlers } from './create-handlers.js';
 import { findDockerSocket } from './executors/docker/client.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
 import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
-import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
-import type { Devices } from './resources/devices.js';
 import { createExecExecutor } from './executors/exec/exec.js';
 import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import { openLimits } from './executors/exec/limits.js';
 import { SharedMemoryLimit } from './executors/exec/shared-memory-limit.js';
-import { type CreatedHandlers, createHandlers } from './create-handlers.js';
-import { findOwnInstance } from './own-instance.js';
+import type { HandlerInfo } from './executors/handler/describe.js';
 import { parseDurationOption, type WorkerOptions } from './options.js';
-import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
+import { findOwnInstance } from './own-instance.js';
+import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './resources/cgroups.js';
+import type { Devices } from './resources/devices.js';
+import type { Executors } from './task/launch.js';
 
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {

@@ -5,11 +5,11 @@ import { v4 } from 'uuid';
 import { replaceFileSync } from '../../storage/files.js';
 import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
-import { KEYS_FILE, listClusterPaths } from './data-dir.js';
-import { findOwnInstance } from './own-instance.js';
+import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
 import { type Random, uuidBytes } from '../shared/random.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
+import { KEYS_FILE, listClusterPaths } from './data-dir.js';
+import { findOwnInstance } from './own-instance.js';
 
 /** A restarted worker has the same key, and gets its node back. A second copy has its own. */
 export interface WorkerIdentity {

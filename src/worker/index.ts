@@ -1,7 +1,5 @@
 export { AddressError } from '../client/managers.js';
-export type { Clock, Timer } from '../shared/clock.js';
-export type { Logger, LogLevel } from '../shared/logger.js';
-export type { Transport, RequestResult } from '../protocol/transport.js';
+export type { Resources } from '../model/model.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
@@ -9,35 +7,20 @@ export {
   type DependencyResult,
   type DependencyTraces,
   type ErrorClass,
+  type FailedChild,
   type Handler,
   type HandlerContext,
   type Handlers,
   InvalidInputError,
   type StandardSchema,
-  type FailedChild,
   type StepContext,
   type StepOptions,
 } from '../protocol/handlers.js';
+export type { RequestResult, Transport } from '../protocol/transport.js';
+export type { Clock, Timer } from '../shared/clock.js';
+export type { Logger, LogLevel } from '../shared/logger.js';
 export type { Random } from '../shared/random.js';
-export type { Executors } from './task/launch.js';
-export type { SucceededEvent, FailedEvent, WorkerEvents, WorkerListener } from './task/events.js';
-export type {
-  ExecutionOutcome,
-  AttemptResult,
-  Executor,
-  ExecutorHooks,
-  Reservation,
-  RunningAttempt,
-  StopReason,
-} from './executors/executor.js';
 export type { ContainerPolicy } from './executors/docker/policy.js';
-export { defineHandlers } from './executors/handler/handler.js';
-export {
-  type Middleware,
-  type MiddlewareChain,
-  type MiddlewareResult,
-  withMiddleware,
-} from './executors/handler/middleware.js';
 export {
   type DelayOptions,
   NonRetryableError,
@@ -47,7 +30,24 @@ export {
   StoppedError,
   SuspendedError,
 } from './executors/errors.js';
-export { type Isolation, ISOLATION_MODES } from './executors/exec/launcher.js';
-export type { Resources } from '../model/model.js';
+export { ISOLATION_MODES, type Isolation } from './executors/exec/launcher.js';
+export type {
+  AttemptResult,
+  ExecutionOutcome,
+  Executor,
+  ExecutorHooks,
+  Reservation,
+  RunningAttempt,
+  StopReason,
+} from './executors/executor.js';
+export { defineHandlers } from './executors/handler/handler.js';
+export {
+  type Middleware,
+  type MiddlewareChain,
+  type MiddlewareResult,
+  withMiddleware,
+} from './executors/handler/middleware.js';
 export type { WorkerCloseOptions, WorkerOptions } from './options.js';
+export type { FailedEvent, SucceededEvent, WorkerEvents, WorkerListener } from './task/events.js';
+export type { Executors } from './task/launch.js';
 export { Worker, type WorkerStats } from './worker.js';

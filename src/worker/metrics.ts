@@ -2,16 +2,16 @@ import { once } from 'node:events';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
-import type { Endpoint } from '../shared/endpoint.js';
 import { Histogram, TASK_BUCKETS } from '../metrics/histogram.js';
 import { MetricsPage, type Sample } from '../metrics/page.js';
 import { problem } from '../protocol/errors.js';
+import type { Endpoint } from '../shared/endpoint.js';
 import { packageVersion } from '../shared/package.js';
+import type { WorkerSession } from './session.js';
 import type { Attempts } from './task/attempts.js';
 import type { TaskLogs } from './task/logs.js';
-import { addTaskMetrics } from './task-metrics.js';
 import type { MeasuredAttempt, TaskMeter } from './task/task-meter.js';
-import type { WorkerSession } from './session.js';
+import { addTaskMetrics } from './task-metrics.js';
 
 export interface WorkerMetricsOptions {
   readonly listen: Endpoint;

@@ -1,5 +1,7 @@
 import { waitAtMost } from '../client/retry.js';
+import { FEATURES } from '../model/features.js';
 import type { Capabilities } from '../model/model.js';
+import { PREFETCH_FEATURE } from '../model/prefetch.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
@@ -15,8 +17,6 @@ import {
   type WorkerOptions,
 } from './options.js';
 import type { Attempts } from './task/attempts.js';
-import { FEATURES } from '../model/features.js';
-import { PREFETCH_FEATURE } from '../model/prefetch.js';
 
 /** How long a worker waits for assignments of work that it no longer offers. */
 export const LAST_ASSIGNMENTS_MS = 2000;

@@ -1,20 +1,20 @@
-import type { NodeUsage } from '../model/node-usage.js';
 import { isIP, isIPv6 } from 'node:net';
 import { checkOptions } from '../client/check-options.js';
+import { parseDurationMs } from '../model/durations.js';
+import type { Resources } from '../model/model.js';
+import type { NodeUsage } from '../model/node-usage.js';
+import type { Handlers } from '../protocol/handlers.js';
 import type { Clock } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import type { ExternalLogger, Logger } from '../shared/logger.js';
-import { parseDurationMs } from '../model/durations.js';
-import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../shared/random.js';
-import type { Executors } from './task/launch.js';
+import type { WorkerCredentials } from './connection/keys.js';
+import type { ConnectionPort } from './connection/port.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
-import type { WorkerCredentials } from './connection/keys.js';
-import type { ConnectionPort } from './connection/port.js';
-import type { Resources } from '../model/model.js';
 import type { VolumeStore } from './resources/volume-store.js';
+import type { Executors } from './task/launch.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
 
 /** The options of a worker. */

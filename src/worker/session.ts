@@ -29,30 +29,30 @@
  */
 
 import { pause, waitAtMost } from '../client/retry.js';
-import type { Clock } from '../shared/clock.js';
-import type { Resources } from '../model/model.js';
 import type { ApplicationHosts } from '../model/addresses.js';
-import type { Logger } from '../shared/logger.js';
+import type { Resources } from '../model/model.js';
 import { isPermanent, QuorateError } from '../protocol/errors.js';
-import type { ClusterRef } from '../protocol/timeline.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
+import type { ClusterRef } from '../protocol/timeline.js';
+import type { Clock } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
 import { jitter, type Random } from '../shared/random.js';
-import type { Attempts } from './task/attempts.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
+import type { Attempts } from './task/attempts.js';
 import {
   FinishedEpochs,
   isOlder,
   reconcile,
-  type StateVersion,
   type StateUpdate,
+  type StateVersion,
 } from './task/reconcile.js';
 import {
-  type ReportStats,
-  ReportSender,
-  type ReportsEnd,
   MAX_REPORT_BYTES,
   MAX_REPORT_ITEMS,
+  ReportSender,
+  type ReportStats,
+  type ReportsEnd,
 } from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
 import type { UsageReporter } from './usage.js';

@@ -1,12 +1,13 @@
 /** What a worker finds and opens on its machine before it registers. */
+
+import type { Resources } from '../model/model.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
 import type { Random } from '../shared/random.js';
-import type { Resources } from '../model/model.js';
+import { getDefaultDataDir } from './data-dir.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
 import type { Isolation } from './executors/exec/launcher.js';
-import { getDefaultDataDir } from './data-dir.js';
 import { openIdentity, type WorkerIdentity } from './identity.js';
 import type { WorkerOptions } from './options.js';
 import { findOwnCgroup, ownLimits } from './resources/cgroups.js';

@@ -1,51 +1,42 @@
 import { resolve } from 'node:path';
-import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
-import type { Executor } from './executors/executor.js';
 import { checkAddresses } from '../client/managers.js';
 import { waitAtMost } from '../client/retry.js';
+import type { Resources } from '../model/model.js';
+import { QuorateError } from '../protocol/errors.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
-import { toLogger, type Logger } from '../shared/logger.js';
-import { QuorateError } from '../protocol/errors.js';
+import { type Logger, toLogger } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';
-import { Attempts, type AttemptStats } from './task/attempts.js';
-import type { Executors } from './task/launch.js';
-import type { ContainerExecutor } from './executors/docker/executor.js';
-import type { ExecUser } from './executors/exec/exec-user.js';
-import type { Isolation } from './executors/exec/launcher.js';
-import { describeThrown } from './executors/errors.js';
-import type { CodeOwner } from './executors/handler/code-owner.js';
-import { DeviceClaims } from './resources/claims.js';
-import { Devices } from './resources/devices.js';
-import { createContainerExecutor, createExecutors } from './create-executors.js';
-import { createHandlers, getDefaultSlots } from './create-handlers.js';
-import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/events.js';
-import { installFaultHandlers } from './executors/handler/faults.js';
-import { getDefaultNodeId, type WorkerIdentity, createIdentity } from './identity.js';
-import { ResultCache } from './task/result-cache.js';
-import { TaskMeter } from './task/task-meter.js';
-import { TaskLogs } from './task/logs.js';
-import { OutputPrinter } from './task/output-printer.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
+import { createContainerExecutor, createExecutors } from './create-executors.js';
+import { createHandlers, getDefaultSlots } from './create-handlers.js';
+import type { ContainerExecutor } from './executors/docker/executor.js';
+import { describeThrown } from './executors/errors.js';
+import type { ExecUser } from './executors/exec/exec-user.js';
+import type { Isolation } from './executors/exec/launcher.js';
+import type { Executor } from './executors/executor.js';
+import type { CodeOwner } from './executors/handler/code-owner.js';
+import { installFaultHandlers } from './executors/handler/faults.js';
+import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import { createIdentity, getDefaultNodeId, type WorkerIdentity } from './identity.js';
 import type { MetricsServer } from './metrics.js';
+import { LAST_ASSIGNMENTS_MS, OfferedHandlers } from './offered-handlers.js';
 import {
   checkWorkerOptions,
   parseCloseOptions,
   type WorkerCloseOptions,
   type WorkerOptions,
 } from './options.js';
-import { Outbox } from './task/reports.js';
-import type { Secrets } from './resources/secrets.js';
-import { WorkerSession, type SessionStats } from './session.js';
+import { DeviceClaims } from './resources/claims.js';
+import { Devices } from './resources/devices.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
+import type { Secrets } from './resources/secrets.js';
+import { ExecSessions } from './services/exec-sessions.js';
 import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
-import { ExecSessions } from './services/exec-sessions.js';
+import { type SessionStats, WorkerSession } from './session.js';
 import { closeOnSignals } from './signals.js';
-import type { Resources } from '../model/model.js';
-import { Volumes } from './volumes/volumes.js';
-import { LAST_ASSIGNMENTS_MS, OfferedHandlers } from './offered-handlers.js';
 import {
   createUsageReporter,
   findDevices,
@@ -55,6 +46,15 @@ import {
   resolveCapacity,
   type Startup,
 } from './startup.js';
+import { type AttemptStats, Attempts } from './task/attempts.js';
+import { WorkerEmitter, type WorkerEvents, type WorkerListener } from './task/events.js';
+import type { Executors } from './task/launch.js';
+import { TaskLogs } from './task/logs.js';
+import { OutputPrinter } from './task/output-printer.js';
+import { Outbox } from './task/reports.js';
+import { ResultCache } from './task/result-cache.js';
+import { TaskMeter } from './task/task-meter.js';
+import { Volumes } from './volumes/volumes.js';
 
 /**
  * Counts since the worker started: its attempts by outcome, its registrations and its reports.

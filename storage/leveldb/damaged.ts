@@ -21,8 +21,8 @@ import {
   guessVersions,
   readBlock,
   readFooter,
-  toHandle,
   TRAILER_BYTES,
+  toHandle,
 } from './table.js';
 
 /** Versions of the keys from `from` to `to`, inclusive, may be lost. */

@@ -4,9 +4,9 @@
  * block. Each fragment is checksum(4) length(2) type(1) data.
  */
 import {
+  Cursor,
   correctBit,
   crc32c,
-  Cursor,
   type KeyVersion,
   mask,
   parseInternalKey,

@@ -3,7 +3,7 @@
  * in its compressed form.
  */
 import { uncompress } from 'snappyjs';
-import { crc32c, Cursor, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
+import { Cursor, crc32c, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
 
 export const TRAILER_BYTES = 5;
 const FOOTER_BYTES = 48;

@@ -1,7 +1,7 @@
 /** The handlers of examples/ai-agent, with a journal of their calls, for ai-agent.long.ts. */
 import { appendFileSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 const load = (name: string) => import(join(packageRoot(), 'examples/ai-agent', name));
 const { default: handlers, tools } = await load('handlers.mjs');

@@ -3,10 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { waitFor } from '../e2e/cluster.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
 import { openBrowser, openPage } from './browser.js';
 

@@ -3,12 +3,12 @@ import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import type { AxeResults } from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
-import type { Test } from '../exact-tap.js';
 import { runDemo } from '../../src/cli/lib/demo/demo.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../src/cli/lib/demo/machines.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import { TestCluster } from '../e2e/cluster.js';
-import { packageRoot } from '../package-root.js';
+import type { Test } from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { openPage } from './browser.js';
 import { waitUntilFilled } from './filled.js';
 

@@ -6,9 +6,9 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Locator, Page } from 'playwright-core';
-import t from '../exact-tap.js';
 import { TestCluster, temporary, waitFor } from '../e2e/cluster.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);

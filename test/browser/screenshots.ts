@@ -1,9 +1,9 @@
 /** `make screenshots`: takes the pictures of docs/images from the demo, once it has some history. */
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
-import t from '../exact-tap.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { openBrowser } from './browser.js';
 import { startDemo } from './demo.js';
 

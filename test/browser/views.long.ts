@@ -8,11 +8,11 @@ import { createServer, type IncomingHttpHeaders } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
-import t, { type Test } from '../exact-tap.js';
 import { createHttpTransport } from '../../src/client/http-call.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
-import { packageRoot } from '../package-root.js';
+import t, { type Test } from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { EMPTY_INPUT, InProcessCluster } from '../unit/manager/in-process.js';
 import { openBrowser, openPage } from './browser.js';
 

@@ -17,7 +17,7 @@ import { plus } from '../../raft/ids.js';
 import { openStopped } from '../../src/manager/bootstrap/stopped.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { defineHandlers } from '../../src/worker/index.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 const MIB = 2 ** 20;
 const TASKS_PER_ROUND = 200;

@@ -2,17 +2,17 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../../src/cli/lib/children.js';
-import { LocalCluster } from '../local-cluster.js';
 import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
-import { startManager } from '../unit/manager/in-process.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction, systemRandom } from '../../src/shared/random.js';
 import { waitFor } from '../e2e/cluster.js';
-import { seededRandom } from '../seeded-random.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { seededRandom } from '../support/seeded-random.js';
+import { startManager } from '../unit/manager/in-process.js';
 
 /**
  * Takes backups from random managers of a busy cluster while leaders are killed. Restores each

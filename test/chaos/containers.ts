@@ -1,12 +1,12 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../local-cluster.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { CANNOT_RUN } from '../long/run.js';
-import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { SimRandom } from '../sim/random.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { IMAGE, PrivateEngine } from '../support/private-engine.js';
 
 /**
  * Containers are started, cancelled and killed while their worker and their engine are killed and

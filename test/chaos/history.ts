@@ -3,17 +3,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { createHttpTransport } from '../../src/client/http-call.js';
-import { LocalCluster, type LocalClusterOptions } from '../local-cluster.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { Transport } from '../../src/protocol/transport.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction, type Random } from '../../src/shared/random.js';
 import { type Operation, toLine } from '../history/history.js';
-import { judge, type Judgement } from '../history/judge.js';
-import { seededRandom } from '../seeded-random.js';
-import { ask, type Name, read, type Observed, getView } from './request.js';
+import { type Judgement, judge } from '../history/judge.js';
+import { LocalCluster, type LocalClusterOptions } from '../support/local-cluster.js';
+import { seededRandom } from '../support/seeded-random.js';
 import { FAULTS, type Fault, type Stage, strike } from './faults.js';
 import { Links } from './links.js';
 import type { Pipeline } from './pipeline.js';
+import { ask, getView, type Name, type Observed, read } from './request.js';
 
 /** An action on the cluster under load. */
 export type Phase = (stage: Stage) => Promise<void>;

@@ -8,15 +8,15 @@ import { connect, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
-import { LocalCluster } from '../local-cluster.js';
-import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
-import { seededRandom } from '../seeded-random.js';
+import { encodeFrameHeader, FRAME_TYPES, PREAMBLE } from '../../src/manager/peers/frames.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { seededRandom } from '../support/seeded-random.js';
 import {
-  type RandomSource,
+  corrupted,
   createRandomSource,
   hostileRequest,
   IDS,
-  corrupted,
+  type RandomSource,
 } from './hostile-requests.js';
 
 export interface HostileReport {

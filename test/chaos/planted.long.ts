@@ -1,12 +1,12 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { containing } from '../pattern.js';
 import t from '../exact-tap.js';
 import { ask } from '../mutants/check.js';
 import { type Mutant, unit } from '../mutants/mutant.js';
 import { MUTANTS } from '../mutants/mutants.js';
 import { Slot } from '../mutants/slot.js';
+import { containing } from '../pattern.js';
 
 t.setTimeout(360_000);
 

@@ -1,10 +1,10 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../local-cluster.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { SimRandom } from '../sim/random.js';
+import { LocalCluster } from '../support/local-cluster.js';
 
 /**
  * Runs random process trees on a real worker and ends them in random ways. Checks that no process

@@ -1,13 +1,13 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
 import type { ManagerView } from '../../src/protocol/schemas/managers.js';
+import { sleep, systemClock } from '../../src/shared/clock.js';
 import { fraction } from '../../src/shared/random.js';
 import { waitFor } from '../e2e/cluster.js';
-import { seededRandom } from '../seeded-random.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { seededRandom } from '../support/seeded-random.js';
 
 /**
  * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is

@@ -1,5 +1,5 @@
-import type { Transport, RequestResult } from '../../src/protocol/transport.js';
 import type { ClusterView } from '../../src/protocol/schemas/cluster.js';
+import type { RequestResult, Transport } from '../../src/protocol/transport.js';
 import type { Operation } from '../history/history.js';
 import type { Pipeline } from './pipeline.js';
 

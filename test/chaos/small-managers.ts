@@ -8,14 +8,14 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { getAnonymousMiB } from '../../bench/support/memory.js';
-import { createReminder, scatter, submitOrders } from '../../bench/support/reminders.js';
 import type { Child } from '../../src/cli/lib/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { waitFor } from '../e2e/cluster.js';
-import { LocalCluster } from '../local-cluster.js';
 import { CANNOT_RUN } from '../long/run.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { getAnonymousMiB } from '../support/memory.js';
+import { createReminder, scatter, submitOrders } from '../support/reminders.js';
 import { MemoryGroup } from './memory-group.js';
 
 const TASKS = 100_000;

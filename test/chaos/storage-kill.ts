@@ -4,8 +4,8 @@ import { cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
-import { openLevelStorage } from '../../storage/level-storage.js';
 import { fraction, type Random } from '../../src/shared/random.js';
+import { openLevelStorage } from '../../storage/level-storage.js';
 import { OPTIONS, seeded } from '../unit/storage/helpers.js';
 import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
 

@@ -4,11 +4,11 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { packageRoot } from '../package-root.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
+import { packageRoot } from '../support/package-root.js';
 import type { Stage } from './faults.js';
-import { type HistoryRun, runHistory, type Phase } from './history.js';
+import { type HistoryRun, type Phase, runHistory } from './history.js';
 import { makeNextBuild } from './next-build.js';
 
 /**

@@ -3,11 +3,11 @@ import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
 import { CANNOT_RUN } from '../long/run.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { Engine, must } from './engine.js';
 import { commandsUnder } from './page.js';
-import { allocate, forkUntilRejected } from './workloads.js';
 import { type EnvVar, resolveEnv } from './pod-env.js';
+import { allocate, forkUntilRejected } from './workloads.js';
 
 /**
  * Long tests that run the commands of docs/operations/deploy.md for containers, or for Kubernetes

@@ -9,7 +9,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { KEY_PARAMETER, keyHeader } from '../../src/protocol/pages.js';
 import { routes } from '../../src/protocol/routes.js';
 import { loginHeader } from '../../src/protocol/token.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { must } from './engine.js';
 import { scriptsUnder } from './page.js';
 

@@ -18,7 +18,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { parseAllDocuments } from 'yaml';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { CANNOT_RUN } from '../long/run.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { type EnvVar, resolveEnv } from './pod-env.js';
 

@@ -2,11 +2,11 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import { parseAllDocuments } from 'yaml';
 import { parseManagerOptions } from '../../src/manager/options.js';
 import { computeHeapCapacity } from '../../src/manager/shared/heap-capacity.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { resolveEnv } from './pod-env.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');

@@ -2,10 +2,11 @@
  * Follows the systemd section of docs/operations/deploy.md in the guest, with a worker beside a manager.
  * systemd-guest.ts starts this file.
  */
-import t, { type Test } from '../exact-tap.js';
+
 import { QuorateClient } from '../../src/client/index.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
-import { eventually, Guest, GUEST_ADDRESS, STEP_TIMEOUT_MS } from './guest.js';
+import t, { type Test } from '../exact-tap.js';
+import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.js';
 import { scriptsUnder } from './page.js';
 import { allocate, forkUntilRejected } from './workloads.js';
 

@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { mock } from 'node:test';
 import { serviceManager } from '../../src/cli/lib/sd-notify.js';
-import t, { type Test } from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
 import { startCli } from '../e2e/cluster.js';
+import t, { type Test } from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');

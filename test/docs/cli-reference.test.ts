@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { renderCliReference } from './cli-reference.js';
 
 // A stored login would change the default of --managers.

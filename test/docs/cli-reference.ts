@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import { COMMANDS, loadCommand } from '../../src/cli/commands.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 function renderCommand(command: Command, path: string): string[] {
   const help = command.createHelp();

@@ -1,4 +1,4 @@
-import type { CliCode } from '../../src/cli/lib/exit.js';
+import type { CliCode } from '../../src/terminal/exit.js';
 
 export const SECTIONS = {
   api: 'From a manager',

@@ -1,5 +1,5 @@
-import t from '../exact-tap.js';
 import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.js';
+import t from '../exact-tap.js';
 import { ERRORS, SECTIONS } from './error-table.js';
 import { checkPage, formatTable } from './generated.js';
 

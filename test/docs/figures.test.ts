@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { FIGURE_NAMES, renderFigures } from './figures.js';
 import { checkFile } from './generated.js';
 import { listResults, type ResultName, readResult } from './results.js';

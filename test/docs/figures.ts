@@ -1,6 +1,7 @@
 /** The tables of bench/README.md, one for each recorded result. */
-import { number, type Series, spread } from '../../bench/support/report.js';
+
 import { LOADS } from '../../bench/support/step-bytes.js';
+import { number, type Series, spread } from '../support/report.js';
 import { formatTable } from './generated.js';
 import {
   type Result,

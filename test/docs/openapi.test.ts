@@ -1,6 +1,6 @@
-import t from '../exact-tap.js';
-import { packageVersion } from '../../src/shared/package.js';
 import { createOpenApi } from '../../src/protocol/openapi.js';
+import { packageVersion } from '../../src/shared/package.js';
+import t from '../exact-tap.js';
 import { checkFile } from './generated.js';
 
 t.test('the committed OpenAPI document is the one that managers serve', async (t) => {

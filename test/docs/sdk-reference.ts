@@ -10,7 +10,7 @@ import {
   type Symbol as TsSymbol,
 } from 'typescript/unstable/sync';
 import { createOpenApi } from '../../src/protocol/openapi.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 const ROOT = packageRoot();
 const SCHEMAS = createOpenApi('').components.schemas;

@@ -1,5 +1,5 @@
 /** Draws the chart of README.md from bench/results/. */
-import { ratios, type Series } from '../../bench/support/report.js';
+import { ratios, type Series } from '../support/report.js';
 import { readResult, shortRevision } from './results.js';
 
 type Spread = Pick<Series, 'median' | 'lowest' | 'highest'>;

@@ -2,13 +2,13 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Node } from 'typescript/unstable/ast';
 import { API, type Project, type Symbol as TsSymbol, type Type } from 'typescript/unstable/sync';
-import t from '../exact-tap.js';
 import { documentRow, type Row, type Rows } from '../../src/model/options/option.js';
-import { REQUEST_ROWS } from '../../src/model/options/task.js';
-import { packageRoot } from '../package-root.js';
-import { checkFile, formatTable } from './generated.js';
 import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
+import { REQUEST_ROWS } from '../../src/model/options/task.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
+import { checkFile, formatTable } from './generated.js';
 
 const GENERATED = /(?<=<!-- Generated from the rows .*-->\n)(?:\|.*\n)*/;
 

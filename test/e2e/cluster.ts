@@ -2,14 +2,14 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Test } from '../exact-tap.js';
-import { everyView, readJournals, sameRevision } from '../../bench/demo/evidence.js';
-import { type Evidence, judge, type Verdict } from '../../bench/demo/verdict.js';
 import { formatExit } from '../../src/cli/lib/children.js';
-import { LocalCluster, type LocalClusterOptions } from '../local-cluster.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { packageRoot } from '../package-root.js';
+import type { Test } from '../exact-tap.js';
+import { everyView, readJournals, sameRevision } from '../support/demo/evidence.js';
+import { type Evidence, judge, type Verdict } from '../support/demo/verdict.js';
+import { LocalCluster, type LocalClusterOptions } from '../support/local-cluster.js';
+import { packageRoot } from '../support/package-root.js';
 import { type FetchOptions, fetchWith } from './http.js';
 
 /**

@@ -5,7 +5,7 @@ import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { DOC_PAGES } from '../doc-pages.js';
 import type { Test } from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { CLI, temporary, waitFor } from './cluster.js';
 
 export interface Block {

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { parse } from 'yaml';
 import { freePort } from '../../src/cli/lib/children.js';
 import type { Test } from '../exact-tap.js';
-import type { LocalCluster } from '../local-cluster.js';
-import { packageRoot } from '../package-root.js';
+import type { LocalCluster } from '../support/local-cluster.js';
+import { packageRoot } from '../support/package-root.js';
 
 export const NO_TRAEFIK =
   spawnSync('traefik', ['version']).error !== undefined &&

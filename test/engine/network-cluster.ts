@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
-import { CLI, temporary, TestCluster } from '../e2e/cluster.js';
+import { CLI, TestCluster, temporary } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
 import { NetworkNode } from './network-node.js';
 

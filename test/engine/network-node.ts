@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import { getRerunEnv } from '../e2e/mounts.js';
-import { PrivateEngine } from './private-engine.js';
+import { PrivateEngine } from '../support/private-engine.js';
 
 const sh = (...lines: string[]): void => void execFileSync('sh', ['-ec', lines.join('\n')]);
 

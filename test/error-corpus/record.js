@@ -6,7 +6,7 @@ import { randomUUID } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../../dist/test/local-cluster.js';
+import { LocalCluster } from '../../dist/test/support/local-cluster.js';
 import { startServers } from './app/servers.js';
 
 const here = import.meta.dirname;

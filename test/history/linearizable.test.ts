@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { seededRandom } from '../seeded-random.js';
+import { seededRandom } from '../support/seeded-random.js';
 import { fromLine, type Operation, readHistory, toLine } from './history.js';
 import { judge } from './judge.js';
 import { type Call, check } from './linearizable.js';

@@ -1,5 +1,5 @@
-import { judge } from './judge.js';
 import { readHistory } from './history.js';
+import { judge } from './judge.js';
 
 /**
  * Checks a history file: node dist/test/history/main.js history.jsonl. Exits with 1 if it is not

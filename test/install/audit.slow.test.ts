@@ -6,9 +6,9 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { gunzipSync } from 'node:zlib';
-import t from '../exact-tap.js';
 import { readComponents } from '../../src/build/packages.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 
 t.test(
   'npm asks about exactly the packages of the SBOM, and an advisory fails the audit',

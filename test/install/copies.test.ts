@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import * as compiled from '../../src/index.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 
 t.test(
   'each exported error class recognizes its errors from another copy of the package',

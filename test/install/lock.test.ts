@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import { readComponents } from '../../src/build/packages.js';
-import { packageRoot } from '../package-root.js';
-import { NODES } from './fetch-node.js';
+import t from '../exact-tap.js';
+import { NODES } from '../support/fetch-node.js';
+import { packageRoot } from '../support/package-root.js';
 
 const { intersects } = createRequire(import.meta.url)('semver') as {
   intersects(a: string, b: string): boolean;

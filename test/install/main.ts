@@ -3,9 +3,9 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
 import { CANNOT_RUN } from '../long/run.js';
-import { packageRoot } from '../package-root.js';
-import { NEEDS_PYTHON, PYTHON } from '../python.js';
-import { fetchNode, NODES } from './fetch-node.js';
+import { fetchNode, NODES } from '../support/fetch-node.js';
+import { packageRoot } from '../support/package-root.js';
+import { NEEDS_PYTHON, PYTHON } from '../support/python.js';
 
 /**
  * Packs the package, installs the file into an empty project, and runs a task on a cluster from

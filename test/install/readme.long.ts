@@ -6,10 +6,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import { temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
 import { Job } from './job.js';
 

@@ -4,10 +4,10 @@
  */
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../exact-tap.js';
 import { temporary } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
-import { packageRoot } from '../package-root.js';
+import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
 import { Job } from './job.js';
 
@@ -110,6 +110,6 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
   await dev.stop('SIGINT');
   t.notOk(existsSync(data), 'the data of the managers is deleted');
   await start(next('sh')).finish();
-  t.same(readdirSync(home), ['quorate-0.7.0.tgz']);
+  t.same(readdirSync(home), ['quorate-0.8.0.tgz']);
   t.same(blocks, [], 'every block was used');
 });

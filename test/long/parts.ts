@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { listTests, type Suite } from '../suites.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import type { Part } from './run.js';
 
 /** The timeout only catches hangs. */
@@ -12,25 +12,25 @@ const TEST = [
   '--test-timeout=900000',
 ];
 
-const ETCD_TEST = 'dist/test/e2e/etcd.long.js';
+const ETCD_TEST = 'dist/test/e2e/applications/etcd.long.js';
 const QUERIES_TEST = 'dist/test/queries/queries.long.js';
-const GITEA_TEST = 'dist/test/e2e/gitea.long.js';
+const GITEA_TEST = 'dist/test/e2e/applications/gitea.long.js';
 const DASHBOARD_TEST = 'dist/test/browser/demo.long.js';
 const AI_AGENT_TEST = 'dist/test/browser/ai-agent.long.js';
 const QUEUE_INCIDENTS_TEST = 'dist/test/browser/incidents-queues.long.js';
 const LOG_INCIDENTS_TEST = 'dist/test/browser/incidents-logs.long.js';
-const FIRST_DEPLOYMENT_TEST = 'dist/test/e2e/first-deployment.long.js';
-const TRAEFIK_TEST = 'dist/test/e2e/traefik.long.js';
-const HTTPS_TEST = 'dist/test/e2e/https.long.js';
-const HOSTING_TEST = 'dist/test/e2e/hosting.long.js';
-const WAGTAIL_TEST = 'dist/test/e2e/wagtail.long.js';
-const SHOP_TEST = 'dist/test/e2e/shop.long.js';
-const SECRETS_TEST = 'dist/test/e2e/secrets.long.js';
+const FIRST_DEPLOYMENT_TEST = 'dist/test/e2e/applications/first-deployment.long.js';
+const TRAEFIK_TEST = 'dist/test/e2e/proxies/traefik.long.js';
+const HTTPS_TEST = 'dist/test/e2e/proxies/https.long.js';
+const HOSTING_TEST = 'dist/test/e2e/proxies/hosting.long.js';
+const WAGTAIL_TEST = 'dist/test/e2e/python/wagtail.long.js';
+const SHOP_TEST = 'dist/test/e2e/applications/shop.long.js';
+const SECRETS_TEST = 'dist/test/e2e/services/secrets.long.js';
 const README_TEST = 'dist/test/install/readme.long.js';
 const TUTORIAL_TEST = 'dist/test/install/tutorial.long.js';
 const RESTARTS_TEST = 'dist/test/restarts/restarts.long.js';
 const LOADS_TEST = 'dist/test/scenarios/loads.long.js';
-const FUZZ_TEST = 'dist/test/unit/manager/fuzz.long.js';
+const FUZZ_TEST = 'dist/test/unit/manager/fuzz/fuzz.long.js';
 
 const LONG = process.env['LONG'] === '1';
 /** Picks the smallest size that still finds bugs, or the full size before a release. */
@@ -59,7 +59,7 @@ const TIMED: readonly Part[] = [
   {
     name: 'large-workflows',
     what: 'the largest arrays and workflows cause no election with the default timeout',
-    args: [...TEST, 'dist/test/e2e/workflows.test.js'],
+    args: [...TEST, 'dist/test/e2e/tasks/workflows.test.js'],
     env: { TAP_TIMEOUT: '400', IDLE_MACHINE: '1' },
   },
 ];
@@ -67,14 +67,14 @@ const TIMED: readonly Part[] = [
 const LARGE_DISKS: Part = {
   name: 'disk-cure',
   what: "three disks of 10 GiB are filled with tasks of 100 kB; the runbook's steps bring the cluster back",
-  args: [...TEST, '--test-timeout=7200000', 'dist/test/e2e/disk-cure.test.js'],
+  args: [...TEST, '--test-timeout=7200000', 'dist/test/e2e/recovery/disk-cure.test.js'],
   env: { DISK_MIB: '10240' },
 };
 
 const onPodman = (name: string, files: readonly string[]): Part => ({
   name,
   what: `tests of containers run on Podman: ${files.join(', ')}`,
-  args: [...TEST, '--test-concurrency=3', ...files.map((file) => `dist/test/e2e/${file}.test.js`)],
+  args: [...TEST, '--test-concurrency=3', ...files.map((file) => findE2eTest(file))],
   env: { TAP_TIMEOUT: '400', TEST_ENGINE: 'podman' },
 });
 
@@ -260,7 +260,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'leader-kills',
     what: `${size(6, 20)} leaders are killed under load`,
-    args: [...TEST, 'dist/test/e2e/leader-kills.test.js'],
+    args: [...TEST, 'dist/test/e2e/cluster/leader-kills.test.js'],
     env: { KILLS: size(6, 20) },
   },
   {
@@ -276,7 +276,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'worker-kills',
     what: 'workers are killed, and the leader at different times after them: their tasks run elsewhere within 12 s',
-    args: [...TEST, 'dist/test/e2e/worker-kills.test.js'],
+    args: [...TEST, 'dist/test/e2e/cluster/worker-kills.test.js'],
     env: { LEADER_DIES_MS: LONG ? '0,1500,3000,4500,5500' : '5500' },
   },
   {
@@ -317,7 +317,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'old-disks',
     what: 'the cluster is recovered from each survivor in turn, and the two old disks start out of its reach: nothing runs for the old timeline',
-    args: [...TEST, 'dist/test/e2e/old-disks.test.js'],
+    args: [...TEST, 'dist/test/e2e/recovery/old-disks.test.js'],
     env: { ROUNDS: size(2, 6) },
   },
   {
@@ -328,7 +328,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'peer-garbage',
     what: `a known peer sends garbage ${size(4000, 20_000)} times`,
-    args: [...TEST, 'dist/test/unit/manager/peers.test.js'],
+    args: [...TEST, 'dist/test/unit/manager/peers/peers.test.js'],
     env: { GARBAGE: size(4000, 20_000) },
   },
   {
@@ -482,4 +482,8 @@ function hasOwnPart(file: string): boolean {
     FUZZ_TEST,
   ];
   return files.includes(file);
+}
+
+function findE2eTest(name: string): string {
+  return findTests('e2e').find((file) => file.endsWith(`/${name}.test.js`)) as string;
 }

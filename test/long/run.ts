@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { appendFileSync } from 'node:fs';
-import { packageRoot } from '../package-root.js';
 import { lacksRequiredTool } from '../required-tools.js';
+import { packageRoot } from '../support/package-root.js';
 
 /** One part of `make test-long`: a program of its own. */
 export interface Part {

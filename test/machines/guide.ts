@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { CLI } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 const blocks = BLOCKS.filter(({ page }) => page === 'docs/guides/first-deployment.md');
 

@@ -1,6 +1,6 @@
 /** `quorate cluster install`, as cloud-init or Ansible would run it on each machine. */
 import { join } from 'node:path';
-import { openRelease } from '../../src/cli/lib/cluster/release.js';
+import { openRelease } from '../../src/installer/release.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
 import { type Machine, runInBed } from './bed.js';

@@ -14,7 +14,7 @@ import {
 } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { debootstrap, must } from '../deploy/engine.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 /** The user and group id that a machine's root has on the host. No account of the host has it. */
 export const FIRST_ID = 0x5150_0000;

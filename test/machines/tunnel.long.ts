@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { KEY_PARAMETER, keyHeader } from '../../src/protocol/pages.js';
 import { routes } from '../../src/protocol/routes.js';
 import { loginHeader } from '../../src/protocol/token.js';
-import { saveLogin } from '../../src/cli/lib/ssh-tunnel.js';
+import { saveLogin } from '../../src/terminal/ssh-tunnel.js';
 import { CLI, waitFor } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';

@@ -1,16 +1,16 @@
 import type {
   Effects,
   RaftEvent,
-  StepResult,
   RaftInit,
   RaftOptions,
-  ServerId,
   RaftStatus,
+  ServerId,
+  StepResult,
   WriteSeq,
 } from '../../raft/index.js';
 import type { Core } from './core.js';
 import type { Numbers } from './numbers.js';
-import { correctShell, type PendingWrite, type Shell, applyWrite } from './server.js';
+import { applyWrite, correctShell, type PendingWrite, type Shell } from './server.js';
 
 /** Known bugs, wrapped around the correct core. The model check must find each of them. */
 

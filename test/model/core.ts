@@ -1,11 +1,11 @@
 import type {
   Effects,
-  RaftEvent,
   LogIndex,
-  StepResult,
   Raft,
-  ServerId,
+  RaftEvent,
   RaftStatus,
+  ServerId,
+  StepResult,
   Term,
 } from '../../raft/index.js';
 import { cloneRaft } from './clone.js';

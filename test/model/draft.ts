@@ -1,10 +1,10 @@
 import type {
   Effects,
-  RaftEvent,
   LogIndex,
   Message,
-  StepResult,
+  RaftEvent,
   SnapshotMeta,
+  StepResult,
   Term,
   WriteRequest,
 } from '../../raft/index.js';
@@ -13,11 +13,11 @@ import {
   type Disk,
   type Grant,
   getKey,
-  newestConfiguration,
-  type PendingWrite,
-  type Packet,
-  type Server,
   getTerm,
+  newestConfiguration,
+  type Packet,
+  type PendingWrite,
+  type Server,
 } from './server.js';
 import type { TransitionCache } from './workshop.js';
 

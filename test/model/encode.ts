@@ -7,9 +7,9 @@ import {
 import { unreachable } from '../../raft/invariant.js';
 import { MESSAGE_TYPES, type Message } from '../../raft/message.js';
 import type { FollowerProgress, ProgressState } from '../../raft/progress.js';
+import type { Leader, RaftState, RoleState } from '../../raft/state.js';
 import { getIdentity } from './identity.js';
 import type { Numbers } from './numbers.js';
-import type { Leader, RoleState, RaftState } from '../../raft/state.js';
 
 /**
  * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now,

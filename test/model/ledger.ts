@@ -1,6 +1,6 @@
 import type { Configuration } from '../../raft/index.js';
 import type { Hasher } from './canonical.js';
-import { getConfiguration, newestConfiguration, showKey, getTerm } from './server.js';
+import { getConfiguration, getTerm, newestConfiguration, showKey } from './server.js';
 import { Column, PairMap } from './tables.js';
 import type { TransitionCache } from './workshop.js';
 

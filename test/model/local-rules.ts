@@ -1,11 +1,11 @@
 import { isVoter, type ServerId } from '../../raft/index.js';
 import {
   getConfiguration,
+  getTerm,
   newestConfiguration,
   type Server,
   showConfiguration,
   showKey,
-  getTerm,
 } from './server.js';
 
 /** Checks the rules that concern a single server. `from` is null if it has just started. */

@@ -5,8 +5,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { revision, writeResult } from '../../bench/support/report.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
+import { revision, writeResult } from '../support/report.js';
 import { BUGS } from './bugs.js';
 import { explore, type Progress, type Result } from './explore.js';
 import { begin, FAMILIES, type Family } from './families.js';

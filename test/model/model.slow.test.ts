@@ -2,9 +2,9 @@ import t from '../exact-tap.js';
 import { BUGS } from './bugs.js';
 import { explore, type Result } from './explore.js';
 import { begin, FAMILIES, type Family } from './families.js';
+import type { Budget } from './ledger.js';
 import { INSIDE, plant } from './planted.js';
 import type { Shell } from './server.js';
-import type { Budget } from './ledger.js';
 import { story } from './words.js';
 
 /**

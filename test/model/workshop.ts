@@ -1,16 +1,16 @@
 import {
   type Configuration,
+  createEffects,
   type HardState,
   type LogIndex,
   MESSAGE_TYPES,
   type Message,
-  createEffects,
   type RaftOptions,
+  type RaftStatus,
   type RepairMark,
   type RoleName,
   type ServerId,
   type SnapshotMeta,
-  type RaftStatus,
   type TargetMembership,
   type Term,
 } from '../../raft/index.js';
@@ -19,19 +19,19 @@ import type { Core } from './core.js';
 import { Draft } from './draft.js';
 import { encodeMessageTo } from './encode.js';
 import { localFault } from './local-rules.js';
+import { Numbers } from './numbers.js';
 import {
-  getConfiguration,
+  correctShell,
   type Disk,
   type Grant,
-  correctShell,
+  getConfiguration,
   getKey,
+  getTerm,
   OPTIONS,
   type Packet,
   type Server,
   type Shell,
-  getTerm,
 } from './server.js';
-import { Numbers } from './numbers.js';
 import { Column, PairMap } from './tables.js';
 
 /** The parameters of one model. */

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { printTable, progress, writeResult } from '../../bench/support/report.js';
+import { printTable, progress, writeResult } from '../support/report.js';
 import { type Campaign, campaign } from './campaign.js';
 import { MUTANTS } from './mutants.js';
 

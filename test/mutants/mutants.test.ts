@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { slow } from '../slow.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';
 import { MUTANTS } from './mutants.js';

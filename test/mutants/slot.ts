@@ -9,7 +9,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import type { Edit, Mutant } from './mutant.js';
 
 /** The compiled tree this runs from: dist, or another outDir. */

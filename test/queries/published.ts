@@ -1,7 +1,7 @@
 /** Reads the published queries from the files that users get. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { DASHBOARD, RULES } from '../unit/metrics/rules.js';
 
 export interface Panel {

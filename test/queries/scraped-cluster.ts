@@ -1,7 +1,7 @@
 import { BodyBudget } from '../../src/manager/api/http/body-budget.js';
 import { Replies } from '../../src/manager/api/http/replies.js';
 import { LocalServer } from '../../src/manager/api/local.js';
-import { createMetrics } from '../../src/manager/metrics.js';
+import { createMetrics } from '../../src/manager/metrics/create-metrics.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { createWriteHistogram } from '../../src/manager/timed-storage.js';
 import type { Histogram } from '../../src/metrics/histogram.js';

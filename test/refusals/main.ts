@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { register } from 'node:module';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { findRefusals, parseModule } from './find.js';
 import { IMPOSSIBLE } from './impossible.js';
 import { instrument, listGaps } from './instrument.js';

@@ -1,13 +1,13 @@
-import { CONDITIONS } from '../../src/model/model.js';
 import type { Caller } from '../../src/manager/api/access/roles.js';
+import { FEATURES } from '../../src/model/features.js';
+import { KIND_FILTERS } from '../../src/model/kind.js';
+import { CONDITIONS } from '../../src/model/model.js';
+import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/prefetch.js';
+import type { VolumeRef } from '../../src/model/volume.js';
 import type { BodyOf, RequestInput, ResponseOf } from '../../src/protocol/http.js';
 import type { JsonRoute } from '../../src/protocol/routes.js';
 import type { Assignment } from '../../src/protocol/schemas/workers.js';
 import type { SimRandom } from '../sim/random.js';
-import { KIND_FILTERS } from '../../src/model/kind.js';
-import type { VolumeRef } from '../../src/model/volume.js';
-import { FEATURES } from '../../src/model/features.js';
-import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/prefetch.js';
 
 /** What a call may know: only what clients and workers were told. */
 export interface Scene {

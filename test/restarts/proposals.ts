@@ -1,8 +1,8 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
+import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf } from '../../src/model/command.js';
 import { epoch, nodeId, taskId } from '../../src/model/ids.js';
 import { hasRule } from '../../src/model/versions.js';
-import { createCa } from '../../src/manager/keys/certificates.js';
 import { SimRandom } from '../sim/random.js';
 import { submit } from '../unit/cluster/helpers.js';
 import type { Draw } from './calls.js';

@@ -4,20 +4,20 @@ import { asBuffer } from '../../src/cluster/codec/bytes.js';
 import { finishedKey } from '../../src/cluster/codec/records.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { liveRecords } from '../../src/cluster/state/dirty-set.js';
+import { readLogical } from '../../src/cluster/state/entities.js';
 import { COMPARED_RANGES, kindOfKey } from '../../src/cluster/state/logical.js';
 import { FinishedPreload } from '../../src/cluster/state/restore.js';
 import { payloadStorageBytes, stateBytes } from '../../src/cluster/state/usage.js';
 import { DigestBuilder } from '../../src/manager/replica/digest.js';
-import { StateMachine } from '../../src/manager/replica/state-machine.js';
 import type { StateWrite } from '../../src/manager/replica/group-commit.js';
+import { StateMachine } from '../../src/manager/replica/state-machine.js';
 import type { Outcome } from '../../src/model/command.js';
 import type { Event } from '../../src/model/event.js';
+import { getNewestVersion, type Versions } from '../../src/model/versions.js';
 import type { Storage } from '../../storage/storage.js';
 import { checkInvariants } from '../invariants.js';
 import { ManualClock } from '../manual-clock.js';
 import type { SimRandom } from '../sim/random.js';
-import { readLogical } from '../../src/cluster/state/entities.js';
-import { getNewestVersion, type Versions } from '../../src/model/versions.js';
 
 type Records = Iterable<readonly [key: string, value: Uint8Array]>;
 

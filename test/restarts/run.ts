@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict';
 import { type LogIndex, plus } from '../../raft/ids.js';
-import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { decodeMeta, META_KEY } from '../../src/cluster/codec/records.js';
+import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
+import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
+import { raiseVersion } from '../../src/cluster/commands/versions.js';
+import type { Command, Outcome } from '../../src/model/command.js';
+import { epoch } from '../../src/model/ids.js';
+import { allows } from '../../src/model/permissions.js';
+import { getNewestVersion } from '../../src/model/versions.js';
+import type { VolumeRef } from '../../src/model/volume.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type JsonRoute, routes } from '../../src/protocol/routes.js';
 import { SimRandom } from '../sim/random.js';
@@ -9,14 +16,7 @@ import { requestViolation } from '../sim/validation.js';
 import { VirtualCluster, type VirtualManager } from '../unit/manager/helpers.js';
 import { CALLS, type Call, Draw, type Scene } from './calls.js';
 import { PROPOSALS } from './proposals.js';
-import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
-import type { Command, Outcome } from '../../src/model/command.js';
 import { type PreviousRelease, Replicas } from './replicas.js';
-import { epoch } from '../../src/model/ids.js';
-import { allows } from '../../src/model/permissions.js';
-import { raiseVersion } from '../../src/cluster/commands/versions.js';
-import { getNewestVersion } from '../../src/model/versions.js';
-import type { VolumeRef } from '../../src/model/volume.js';
 
 /** These fields came with cluster version 4, which brought no new type of command. */
 const NEW_FIELDS = [

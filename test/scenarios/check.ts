@@ -1,5 +1,5 @@
 import type { Test } from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { getBound, type Play, playScenario } from './scenario.js';
 
 /** Checks that each figure is within its bound. */

@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import type * as Sdk from '../../src/index.js';
 import type * as Testing from '../../src/testing/index.js';
 import type { WorkerIdentity } from '../../src/worker/identity.js';
-import { BACKLOG_QUEUE, type Load, LOADS, STARTS_AT } from './loads.js';
+import { BACKLOG_QUEUE, LOADS, type Load, STARTS_AT } from './loads.js';
 
 /** Lower is better for each figure. */
 export type Figures = Readonly<Record<string, number>>;

@@ -1,10 +1,10 @@
 import type { Configuration } from '../../raft/entry.js';
-import type { Versions } from '../../src/model/versions.js';
 import type { Message } from '../../raft/message.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import type { DiskSpace } from '../../src/manager/shared/disk-space.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
+import type { DiskSpace } from '../../src/manager/shared/disk-space.js';
+import type { Versions } from '../../src/model/versions.js';
 import type { Storage } from '../../storage/storage.js';
 import type { SideFiles } from './beside.js';
 import type { Server } from './calls.js';

@@ -1,8 +1,8 @@
-import { optionsOf } from '../../src/model/spec.js';
-import type { CommandBatch } from '../../src/model/command.js';
-import { VERSIONS, type Versions } from '../../src/model/versions.js';
 import { findGatedOption } from '../../src/cluster/commands/versions.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
+import type { CommandBatch } from '../../src/model/command.js';
+import { optionsOf } from '../../src/model/spec.js';
+import { VERSIONS, type Versions } from '../../src/model/versions.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 

@@ -1,23 +1,23 @@
-import type { Timer } from '../../src/shared/clock.js';
-import type { CallContext, ApiHandlers } from '../../src/manager/api/api.js';
+import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
+import type { ApiHandlers, CallContext } from '../../src/manager/api/api.js';
 import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
-import type {
-  Transport,
-  RequestResult,
-  StreamResult,
-  WatchOptions,
-} from '../../src/protocol/transport.js';
-import { type Problem, QuorateError, problem, errorToProblem } from '../../src/protocol/errors.js';
+import { errorToProblem, type Problem, problem, QuorateError } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import type { AssignmentUpdate } from '../../src/protocol/schemas/workers.js';
+import type {
+  RequestResult,
+  StreamResult,
+  Transport,
+  WatchOptions,
+} from '../../src/protocol/transport.js';
+import type { Timer } from '../../src/shared/clock.js';
+import { decodeToJson } from '../../src/shared/payload.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
-import { responseViolation, requestViolation } from './validation.js';
-import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
-import { decodeToJson } from '../../src/shared/payload.js';
+import { requestViolation, responseViolation } from './validation.js';
 
 /**
  * The manager currently listening at an address. `handlers` is null while it starts and after it

@@ -1,5 +1,5 @@
 import type { ProfileName } from './profiles.js';
-import { replayCommand, type RunResult } from './run.js';
+import { type RunResult, replayCommand } from './run.js';
 
 /** Sums over many seeds. */
 export class RunTotals {

@@ -1,10 +1,10 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { SideFiles } from './beside.js';
+import type { SimManager } from './box.js';
 import { incomplete } from './new-disks.js';
 import type { FaultName } from './profiles.js';
 import type { SimRandom } from './random.js';
-import type { SimManager } from './box.js';
 import type { Workload } from './workload.js';
 import type { World } from './world.js';
 

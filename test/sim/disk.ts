@@ -8,7 +8,7 @@ import type {
   ScanRange,
 } from '../../storage/device.js';
 import { openStorage } from '../../storage/engine.js';
-import { headHash, decodeHead } from '../../storage/head.js';
+import { decodeHead, headHash } from '../../storage/head.js';
 import { decodePosition, isHeadConsistent, newestPosition } from '../../storage/position.js';
 import type { EngineOptions } from '../../storage/recover.js';
 import { type Storage, StorageError } from '../../storage/storage.js';

@@ -1,6 +1,7 @@
 /** Each way in which an exclusive attempt can lose its lease while its program still runs. */
-import t from '../exact-tap.js';
+
 import type { ApiHandlers } from '../../src/manager/api/api.js';
+import t from '../exact-tap.js';
 import type { Planted, SimManager } from './box.js';
 import { exclusiveProgram } from './programs.js';
 import { Scenario } from './story.js';

@@ -1,9 +1,9 @@
-import t from '../exact-tap.js';
 import type { LogIndex } from '../../raft/ids.js';
 import type { Message } from '../../raft/message.js';
+import t from '../exact-tap.js';
+import type { SimManager } from './box.js';
 import { getPlan } from './profiles.js';
 import { SimRandom } from './random.js';
-import type { SimManager } from './box.js';
 import { World } from './world.js';
 
 /**

@@ -2,9 +2,10 @@
  * A client follows a task's log while managers crash and connections break. No byte is repeated or
  * skipped. Runs in virtual time.
  */
+
+import { type LogChunk, QuorateClient, type TaskView } from '../../src/client/index.js';
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
-import { type LogChunk, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
 import { Scenario } from './story.js';
 import { logLine } from './workers.js';

@@ -1,7 +1,7 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { writeResult } from '../../bench/support/report.js';
-import { RunTotals, failureText, summary } from './campaign.js';
+import { writeResult } from '../support/report.js';
+import { failureText, RunTotals, summary } from './campaign.js';
 import { deal, getRunners } from './pool.js';
 import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
 import { DEFAULT_FAULTS_MS } from './run.js';

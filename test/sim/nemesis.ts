@@ -1,10 +1,10 @@
 import { getNewestVersion } from '../../src/model/versions.js';
+import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { DiskFaults } from './disk-faults.js';
 import type { FaultName } from './profiles.js';
 import { SimRandom } from './random.js';
 import type { SimWorker } from './workers.js';
-import type { SimManager } from './box.js';
 import type { World } from './world.js';
 
 const DISK_BYTES = 2 ** 40;

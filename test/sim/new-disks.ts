@@ -2,12 +2,12 @@ import type { Configuration } from '../../raft/entry.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
 import { parseAddressBook } from '../../src/manager/members/address-book.js';
-import type { Logger } from '../../src/shared/logger.js';
 import { QuorateError } from '../../src/protocol/errors.js';
-import { type RequestInput, contracts } from '../../src/protocol/http.js';
+import { contracts, type RequestInput } from '../../src/protocol/http.js';
+import type { Logger } from '../../src/shared/logger.js';
+import type { SimManager } from './box.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
-import type { SimManager } from './box.js';
 import type { World } from './world.js';
 
 /**

@@ -1,55 +1,55 @@
-import { PlaceChecker } from './checkers/places.js';
-import { DEFAULT_EVENT_RETENTION } from '../../src/cluster/state/event-recorder.js';
-import {
-  type AttemptResult,
-  type Json,
-  type Task,
-  revisionOf,
-  type FullSpec,
-} from '../../src/model/model.js';
-import { createTask, withOptions } from '../../src/model/spec.js';
-import { applyBatch } from '../../src/cluster/commands/apply.js';
-import { markDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
-import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
+import type { Entry } from '../../raft/entry.js';
 import { EventReader } from '../../src/cluster/codec/event-reader.js';
 import {
+  ALL_EVENTS_PREFIX,
   decodeFinishedHeader,
   EVENT_LOG_KEY,
   PAYLOAD_RANGE,
   USER_EVENTS_PREFIX,
-  ALL_EVENTS_PREFIX,
 } from '../../src/cluster/codec/records.js';
+import { applyBatch } from '../../src/cluster/commands/apply.js';
+import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
-import type { Event } from '../../src/model/event.js';
-import type { Command, CommandBatch, Outcome } from '../../src/model/command.js';
-import type { TaskId } from '../../src/model/ids.js';
-import { type PayloadReader, readValue } from '../../src/model/payload.js';
+import { findTask, type TaskSnapshot, taskView } from '../../src/cluster/queries/views.js';
+import { liveRecords, markDurable, takeChanges } from '../../src/cluster/state/dirty-set.js';
+import { DEFAULT_EVENT_RETENTION } from '../../src/cluster/state/event-recorder.js';
+import { getSlot } from '../../src/cluster/state/pack-header.js';
 import { readPayload } from '../../src/cluster/state/payloads.js';
-import { checkInvariants, checkPayloads } from '../invariants.js';
 import { type ClusterState, createState } from '../../src/cluster/state/state.js';
-import { findTask, taskView, type TaskSnapshot } from '../../src/cluster/queries/views.js';
+import { readTexts } from '../../src/cluster/state/texts.js';
+import type { Command, CommandBatch, Outcome } from '../../src/model/command.js';
+import type { Event } from '../../src/model/event.js';
+import type { TaskId } from '../../src/model/ids.js';
+import { revision } from '../../src/model/ids.js';
+import { isTaskEvent } from '../../src/model/kind.js';
+import {
+  type AttemptResult,
+  type FullSpec,
+  type Json,
+  revisionOf,
+  type Task,
+} from '../../src/model/model.js';
+import { type PayloadReader, readValue } from '../../src/model/payload.js';
+import { createTask, withOptions } from '../../src/model/spec.js';
+import { decodeToJson, decodeValue, expand } from '../../src/shared/payload.js';
+import { checkInvariants, checkPayloads } from '../invariants.js';
+import { checkReadable } from './builds.js';
+import { EventChecker } from './checkers/events.js';
+import { Ledger } from './checkers/ledger.js';
+import { ManifestChecker, withParts } from './checkers/manifests.js';
+import { PlaceChecker } from './checkers/places.js';
 import { PrefetchChecker } from './checkers/prefetch.js';
 import { QueueChecker } from './checkers/queues.js';
-import type { Entry } from '../../raft/entry.js';
-import { revision } from '../../src/model/ids.js';
-import { checkReadable } from './builds.js';
-import { TaskOptionsChecker } from './checkers/task-options.js';
-import { EventChecker } from './checkers/events.js';
-import { ManifestChecker, withParts } from './checkers/manifests.js';
-import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
-import { ScheduleChecker } from './checkers/schedules.js';
-import { VersionChecker } from './checkers/versions.js';
 import { RolloutChecker } from './checkers/rollouts.js';
+import { ScheduleChecker } from './checkers/schedules.js';
 import { ServiceChecker } from './checkers/services.js';
-import { SimFailure } from './failure.js';
-import { RecordDigest, type Share, getShare } from './record-digest.js';
-import { getSlot } from '../../src/cluster/state/pack-header.js';
-import { isManaged, withoutWorkflows, WorkflowChecker } from './checkers/workflows.js';
-import { isTaskEvent } from '../../src/model/kind.js';
-import { decodeToJson, decodeValue, expand } from '../../src/shared/payload.js';
 import { StepChecker } from './checkers/steps.js';
-import { readTexts } from '../../src/cluster/state/texts.js';
+import { TaskOptionsChecker } from './checkers/task-options.js';
+import { VersionChecker } from './checkers/versions.js';
+import { isManaged, WorkflowChecker, withoutWorkflows } from './checkers/workflows.js';
+import { SimFailure } from './failure.js';
+import { getShare, RecordDigest, type Share } from './record-digest.js';
 
 const DIGESTS_KEPT = 4000;
 

@@ -3,15 +3,15 @@
  * makes a plan. Both must start the same tasks in the same order.
  */
 import assert from 'node:assert/strict';
-import t from '../exact-tap.js';
 import { toTemplate } from '../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../src/cluster/commands/spec.js';
 import { toWorkflowTask, withLinks } from '../../src/manager/api/handlers/workflows/links.js';
 import type { Command } from '../../src/model/command.js';
 import { taskId } from '../../src/model/ids.js';
 import type { FullSpec } from '../../src/model/model.js';
-import { type Placement, plan } from '../plan.js';
 import { Scheduler } from '../../src/scheduler/scheduler.js';
+import t from '../exact-tap.js';
+import { type Placement, plan } from '../support/plan.js';
 import { bare, handler, item, register } from '../unit/cluster/helpers.js';
 import { drawQueueSettings } from './queue-settings.js';
 import { SimRandom } from './random.js';

@@ -1,9 +1,9 @@
+import type { Storage, StorageBatch } from '../../storage/storage.js';
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
-import type { StorageBatch, Storage } from '../../storage/storage.js';
+import type { Planted } from './box.js';
 import type { Plan } from './profiles.js';
 import { runSeed } from './run.js';
-import type { Planted } from './box.js';
 import type { World } from './world.js';
 
 /**

@@ -1,8 +1,8 @@
-import type { Versions } from '../../src/model/versions.js';
 import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
+import type { Versions } from '../../src/model/versions.js';
+import type { Handlers } from '../../src/worker/index.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
-import type { Handlers } from '../../src/worker/index.js';
 
 export const PROFILE_NAMES = [
   'exclusive',

@@ -1,3 +1,4 @@
+import { KILL_MARGIN_MS } from '../../src/model/lease.js';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import {
   createOutcome,
@@ -5,7 +6,6 @@ import {
   type Executor,
   stoppedState,
 } from '../../src/worker/executors/executor.js';
-import { KILL_MARGIN_MS } from '../../src/model/lease.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';

@@ -1,6 +1,7 @@
 /** Rate limits with real managers and workers in virtual time, measured where the handlers start. */
-import t from '../exact-tap.js';
+
 import type { QueueOptions } from '../../src/protocol/schemas/queues.js';
+import t from '../exact-tap.js';
 import type { SimManager } from './box.js';
 import { Scenario } from './story.js';
 

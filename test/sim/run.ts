@@ -1,9 +1,9 @@
+import type { Planted } from './box.js';
 import { SimFailure } from './failure.js';
 import { Nemesis } from './nemesis.js';
-import { type Plan, getPlan, type ProfileName } from './profiles.js';
+import { getPlan, type Plan, type ProfileName } from './profiles.js';
 import { SimRandom } from './random.js';
 import { settle } from './settle.js';
-import type { Planted } from './box.js';
 import { World } from './world.js';
 
 export interface RunOptions {

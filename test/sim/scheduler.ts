@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../src/shared/clock.js';
 import { Heap } from '../../src/cluster/state/heap.js';
+import type { Clock, Timer } from '../../src/shared/clock.js';
 import { SimFailure } from './failure.js';
 import { hashText } from './random.js';
 

@@ -1,6 +1,8 @@
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
 import { getVersion, type InstanceOptions, type Service } from '../../src/model/service.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import type { Assignment } from '../../src/protocol/schemas/workers.js';
+import { sleep } from '../../src/shared/clock.js';
 import {
   createOutcome,
   type ExecutionOutcome,
@@ -9,8 +11,6 @@ import {
   finishedAttempt,
   stoppedState,
 } from '../../src/worker/executors/executor.js';
-import type { Assignment } from '../../src/protocol/schemas/workers.js';
-import { sleep } from '../../src/shared/clock.js';
 import { APPLICATIONS, RELEASE_LABEL } from './checkers/manifests.js';
 import type { SimFailure } from './failure.js';
 import { exclusiveProgram } from './programs.js';

@@ -1,18 +1,18 @@
-import { hasFailedAtGate } from '../../src/cluster/queries/rollout-gates.js';
-import { getVersion } from '../../src/model/service.js';
 import type { QuorateClient } from '../../src/client/index.js';
-import type { Replica } from '../../src/manager/replica/replica.js';
+import { hasFailedAtGate } from '../../src/cluster/queries/rollout-gates.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
+import type { Replica } from '../../src/manager/replica/replica.js';
+import { getVersion } from '../../src/model/service.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { Verification } from '../../src/protocol/schemas/managers.js';
 import { NEXT_BUILD } from './builds.js';
 import { findDeviation } from './checkers/services.js';
-import { SimRandom } from './random.js';
-import { isGoodVersion, ServiceWorkload } from './services.js';
 import { checkState } from './checkers/states.js';
-import { LIMITED_QUEUES } from './queue-settings.js';
 import { fail } from './failure.js';
 import { incomplete } from './new-disks.js';
+import { LIMITED_QUEUES } from './queue-settings.js';
+import { SimRandom } from './random.js';
+import { isGoodVersion, ServiceWorkload } from './services.js';
 import type { Workload } from './workload.js';
 import type { World } from './world.js';
 

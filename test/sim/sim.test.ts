@@ -1,7 +1,7 @@
-import t from '../exact-tap.js';
-import { slow, isQuick } from '../slow.js';
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
-import { RunTotals, failureText, SOMETIMES } from './campaign.js';
+import t from '../exact-tap.js';
+import { isQuick, slow } from '../slow.js';
+import { failureText, RunTotals, SOMETIMES } from './campaign.js';
 import { RaftChecker } from './checkers/raft.js';
 import { SimFailure } from './failure.js';
 import type { Plan } from './profiles.js';

@@ -1,19 +1,19 @@
-import type { Clock } from '../../src/shared/clock.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import type { Dial, Socket, SocketEvents } from '../../src/protocol/worker-messages.js';
+import type { Clock } from '../../src/shared/clock.js';
 import type { Random } from '../../src/shared/random.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';
-import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { ManagerConnections } from '../../src/worker/connection/manager-connections.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import type { CallHooks, Server, ServerTable } from './calls.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
-import { responseViolation, requestViolation } from './validation.js';
+import { requestViolation, responseViolation } from './validation.js';
 
 /**
  * A worker's lines, with both halves in one simulated process. Each message between the halves

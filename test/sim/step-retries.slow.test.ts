@@ -1,6 +1,7 @@
 /** Retries in their slots under a rate limit and a timeout, with three managers in virtual time. */
-import t from '../exact-tap.js';
+
 import type { Handlers } from '../../src/worker/index.js';
+import t from '../exact-tap.js';
 import type { SimManager } from './box.js';
 import { Scenario } from './story.js';
 

@@ -1,6 +1,6 @@
 import type { Task } from '../../src/model/model.js';
 import type { Planted, SimManager } from './box.js';
-import { type Plan, getPlan } from './profiles.js';
+import { getPlan, type Plan } from './profiles.js';
 import { SimRandom } from './random.js';
 import type { WorkInput } from './workload.js';
 import { World } from './world.js';

@@ -1,12 +1,12 @@
 import type { Entry, HardState, SnapshotMeta } from '../../raft/entry.js';
 import type { LogIndex } from '../../raft/ids.js';
 import type {
-  StorageBatch,
   LocalSnapshot,
   RecoveredState,
   SnapshotOptions,
   SnapshotStage,
   Storage,
+  StorageBatch,
 } from '../../storage/storage.js';
 import { fail } from './failure.js';
 

@@ -1,19 +1,19 @@
-import type { WorkerHeartbeat } from '../../src/protocol/worker-messages.js';
-import type { ServerId, Term } from '../../raft/ids.js';
-import type { SnapshotMeta } from '../../raft/entry.js';
-import type { Message } from '../../raft/message.js';
 import { decodeMessage, encodeMessage } from '../../raft/codec.js';
-import type { SnapshotReader } from '../../storage/storage.js';
-import { type Handshake, isFatal } from '../../src/manager/peers/handshake.js';
+import type { SnapshotMeta } from '../../raft/entry.js';
+import type { ServerId, Term } from '../../raft/ids.js';
+import type { Message } from '../../raft/message.js';
 import { type CheckContext, checkPeer } from '../../src/manager/peers/check-peer.js';
+import { type Handshake, isFatal } from '../../src/manager/peers/handshake.js';
 import type { BootRecord } from '../../src/manager/peers/starts.js';
 import type {
   HandoffState,
-  MachineStatus,
   IncomingChunks,
+  MachineStatus,
   PeerTransport,
   TransportEvents,
 } from '../../src/manager/peers/transport.js';
+import type { WorkerHeartbeat } from '../../src/protocol/worker-messages.js';
+import type { SnapshotReader } from '../../storage/storage.js';
 import { deferred } from './deferred.js';
 import { fail } from './failure.js';
 import type { Network } from './network.js';

@@ -2,9 +2,10 @@
  * Two builds in one cluster, the second supporting one more cluster version. Runs complete managers
  * in virtual time.
  */
+
+import { type ClusterVersion, getNewestVersion } from '../../src/model/versions.js';
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
-import { type ClusterVersion, getNewestVersion } from '../../src/model/versions.js';
 import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { PROFILES } from './profiles.js';

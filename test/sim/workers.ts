@@ -1,26 +1,26 @@
+import type { Json } from '../../src/model/model.js';
+import { sleep } from '../../src/shared/clock.js';
+import type { ConnectionPort } from '../../src/worker/connection/port.js';
+import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
+import { createIdentity, type WorkerIdentity } from '../../src/worker/identity.js';
 import {
   type HandlerContext,
   type Handlers,
   PostponeError,
   Worker,
 } from '../../src/worker/index.js';
-import type { Json } from '../../src/model/model.js';
-import { sleep } from '../../src/shared/clock.js';
-import { type WorkerIdentity, createIdentity } from '../../src/worker/identity.js';
-import { createHandlerExecutor } from '../../src/worker/executors/handler/handler.js';
-import { simulatePrograms } from './programs.js';
-import { SimFailure } from './failure.js';
-import type { SimRandom } from './random.js';
-import { simulateServers } from './services.js';
-import type { Process } from './scheduler.js';
-import type { WorkInput } from './workload.js';
-import type { World } from './world.js';
-import { isWorkflowId } from './checkers/workflows.js';
 import type { Heard } from './checkers/prefetch.js';
-import type { ConnectionPort } from '../../src/worker/connection/port.js';
+import { isWorkflowId } from './checkers/workflows.js';
+import { SimFailure } from './failure.js';
 import { checkResults } from './graphs.js';
+import { simulatePrograms } from './programs.js';
+import type { SimRandom } from './random.js';
+import type { Process } from './scheduler.js';
+import { simulateServers } from './services.js';
 import { createStepHandlers } from './steps.js';
 import { SimVolumes, USAGE } from './volumes.js';
+import type { WorkInput } from './workload.js';
+import type { World } from './world.js';
 
 const SLOTS = 6;
 

@@ -4,21 +4,21 @@ import {
   TasksRejectedError,
   WaitTimeoutError,
 } from '../../src/client/index.js';
-import type { Transport } from '../../src/protocol/transport.js';
-import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
-import { sleep } from '../../src/shared/clock.js';
 import { toWallTime } from '../../src/model/dates.js';
+import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
+import type { Transport } from '../../src/protocol/transport.js';
+import { sleep } from '../../src/shared/clock.js';
+import { TEAM } from './calls.js';
 import { canonical } from './checkers/ledger.js';
-import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';
 import { fail, SimFailure } from './failure.js';
+import { GraphWorkload } from './graphs.js';
 import { exclusiveProgram } from './programs.js';
+import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
-import type { World } from './world.js';
-import { TEAM } from './calls.js';
 import { ServiceWorkload, silenceWorker } from './services.js';
-import { GraphWorkload } from './graphs.js';
 import { StepWorkload } from './steps.js';
+import type { World } from './world.js';
 
 /** The input of the `work` handler that every worker has. */
 export interface WorkInput {

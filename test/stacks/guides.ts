@@ -12,11 +12,11 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { freePorts } from '../../bench/support/processes.js';
 import { startAgent } from '../../src/agent/index.js';
 import type { Handlers } from '../../src/index.js';
 import { STACK_PAGES } from '../doc-pages.js';
 import { BLOCKS } from '../e2e/pages.js';
+import { freePorts } from '../support/processes.js';
 import { NEST_TSC, type Project, TSC, until } from './project.js';
 
 const [PORT] = await freePorts(1);

@@ -19,12 +19,12 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
-import { LocalCluster } from '../local-cluster.js';
 import { Worker } from '../../src/index.js';
-import { silentLogger } from '../../src/shared/logger.js';
 import type { ResponseOf } from '../../src/protocol/http.js';
+import { silentLogger } from '../../src/shared/logger.js';
 import { fetchWith } from '../e2e/http.js';
-import { packageRoot } from '../package-root.js';
+import { LocalCluster } from '../support/local-cluster.js';
+import { packageRoot } from '../support/package-root.js';
 import {
   checkNestGuide,
   checkNextGuide,

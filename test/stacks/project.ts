@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { PromiseWithChild } from 'node:child_process';
 import { setTimeout } from 'node:timers/promises';
-import type { LocalCluster } from '../local-cluster.js';
+import type { LocalCluster } from '../support/local-cluster.js';
 
 /** An application that has installed the packed file. */
 export interface Project {

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePorts } from '../../bench/support/processes.js';
 import { startAgent } from '../../src/agent/index.js';
+import { freePorts } from '../support/processes.js';
 import { type Project, until } from './project.js';
 
 /** Runs a server that reads PORT, while `use` sends it requests. */

@@ -9,7 +9,7 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
   const cwd = t.testdir({

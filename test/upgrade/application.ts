@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { IMAGE } from '../engine/private-engine.js';
+import { IMAGE } from '../support/private-engine.js';
 
 const SERVER = join(import.meta.dirname, 'server.js');
 // The image has no Node.js.

@@ -7,7 +7,7 @@ import { quorate } from '../chaos/upgrade.js';
 import { temporary } from '../e2e/cluster.js';
 import { NetworkNode } from '../engine/network-node.js';
 import type { Test } from '../exact-tap.js';
-import { LocalCluster } from '../local-cluster.js';
+import { LocalCluster } from '../support/local-cluster.js';
 import { BUILDS, Machine, type Release } from './machine.js';
 
 export const MANAGERS = [1, 2, 3];

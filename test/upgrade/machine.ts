@@ -1,6 +1,6 @@
 import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 
 export type Release = 'old' | 'new';
 

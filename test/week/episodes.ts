@@ -3,7 +3,7 @@
  * and the site must recover before the next begins.
  */
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { isDeploy, type Trouble, isRollout } from './plan.js';
+import { isDeploy, isRollout, type Trouble } from './plan.js';
 import { log } from './report.js';
 import type { Site } from './site.js';
 import { CAUSES } from './troubles.js';

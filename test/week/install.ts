@@ -6,8 +6,8 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { getNpmEnvironment } from '../install/examples.js';
-import { packageRoot } from '../package-root.js';
-import { PYTHON } from '../python.js';
+import { packageRoot } from '../support/package-root.js';
+import { PYTHON } from '../support/python.js';
 import { getScript, runScript } from './readme.js';
 
 const PREFIX = '/srv/global';

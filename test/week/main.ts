@@ -6,11 +6,11 @@ import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { Machines } from '../deploy/machines.js';
-import { enterMountNamespace } from '../e2e/mounts.js';
 import { NO_HTTPS } from '../e2e/https.js';
+import { enterMountNamespace } from '../e2e/mounts.js';
 import { CANNOT_RUN } from '../long/run.js';
-import { needsPackages } from '../python.js';
 import { getSeeds } from '../sim/seeds.js';
+import { needsPackages } from '../support/python.js';
 import { install } from './install.js';
 
 /** In this week, both deploys overlap nothing. */

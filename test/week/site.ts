@@ -17,15 +17,15 @@ import {
 import { Cluster, NODES, OUTSIDE, PROXY_NODE } from './cluster.js';
 import { READERS } from './plan.js';
 import { MailServer, PaymentApi } from './providers.js';
-import { log } from './report.js';
 import { getScript, getScripts } from './readme.js';
+import { log } from './report.js';
 import {
   type Ending,
   type Evidence,
   isComplete,
+  MAX_RECOVERY_MS,
   type Mails,
   type MailTask,
-  MAX_RECOVERY_MS,
   type Orders,
   type StatusOutput,
 } from './verdict.js';

@@ -1,6 +1,7 @@
 /** Each promise of the week is broken once, and the verdict names only that one. */
-import t from '../exact-tap.js';
+
 import { HANDED_BACK } from '../../src/model/prefetch.js';
+import t from '../exact-tap.js';
 import { planWeek, TROUBLES, type TroubleName } from './plan.js';
 import { describeRefusals } from './report.js';
 import { type Ending, type Episode, type Evidence, judge, type MailTask } from './verdict.js';

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { packageRoot } from '../package-root.js';
+import { packageRoot } from '../support/package-root.js';
 import { ADDRESSES, OUTSIDE } from './cluster.js';
 import { runEpisodes } from './episodes.js';
 import { planWeek, READERS } from './plan.js';

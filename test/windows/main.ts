@@ -3,8 +3,8 @@ import { spawnSync } from 'node:child_process';
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fetchNode } from '../install/fetch-node.js';
 import { CANNOT_RUN } from '../long/run.js';
+import { fetchNode } from '../support/fetch-node.js';
 
 /** The timeout only catches hangs. */
 const TIMEOUT_MS = 900_000;

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { ApplicationView } from '../../client/resources/applications.js';
+import { printList, printResult } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -7,7 +8,6 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { printList, printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 

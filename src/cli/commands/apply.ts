@@ -3,11 +3,11 @@ import type { Command } from 'commander';
 import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/differences.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { print, printJson, printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
-import { EXIT, ExitError, UsageError } from '../lib/exit.js';
-import { print, printJson, printStderr } from '../lib/output.js';
-import { sanitize } from '../lib/text.js';
 import {
   addRolloutOptions,
   followRollout,

@@ -1,13 +1,13 @@
 import type { Command } from 'commander';
 import type { EventAction } from '../../model/event-types.js';
 import type { AuditEvent } from '../../protocol/schemas/events.js';
-import { parseSince } from '../lib/date.js';
+import { colorizeState, formatTime, printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { colorizeState, formatTime, printStderr } from '../lib/output.js';
-import { parseId, omitUndefined, parseLimit, parseOptional } from '../lib/parse.js';
-import { column, formatItems } from '../lib/table.js';
-import { sanitize } from '../lib/text.js';
+import { parseSince } from '../lib/date.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
+import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/parse.js';
+import { column, formatItems } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
   readonly since?: string;

@@ -1,30 +1,30 @@
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { download } from '../../client/http-call.js';
+import { retryThroughProxy } from '../../client/retry.js';
 import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
-import { QuorateError, fromProblem } from '../../protocol/errors.js';
-import { sanitize } from '../lib/text.js';
-import { createTokenFile } from '../lib/token-file.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
+import { systemClock } from '../../shared/clock.js';
+import { systemRandom } from '../../shared/random.js';
+import { UsageError } from '../../terminal/exit.js';
+import { formatTime, pluralize, printResult, printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
+import { createTokenFile } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
-  replaceStoppedDefault,
-  openTunnel,
-  resolveTarget,
   jsonOption,
+  openTunnel,
+  replaceStoppedDefault,
+  resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { UsageError } from '../lib/exit.js';
 import { rethrowReadError } from '../lib/file-error.js';
-import { pluralize, printStderr, formatTime, printResult } from '../lib/output.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
-import { retryThroughProxy } from '../../client/retry.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
 
 interface Flags extends ClusterFlags {
   readonly force?: boolean;

@@ -3,6 +3,9 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { computeFingerprint } from '../../client/fetch-ca.js';
 import { parseToken } from '../../protocol/token.js';
+import { UsageError } from '../../terminal/exit.js';
+import { printList } from '../../terminal/output.js';
+import type { Credentials } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -10,10 +13,7 @@ import {
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { UsageError } from '../lib/exit.js';
-import { printList } from '../lib/output.js';
 import { column, formatItems } from '../lib/table.js';
-import type { Credentials } from '../lib/token-file.js';
 
 export function command(): Command {
   const ca = createListCommand(

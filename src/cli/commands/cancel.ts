@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
-import { colorizeState } from '../lib/output.js';
-import { type SelectionFlags, createBulkCommand } from '../lib/task-selection.js';
+import { colorizeState } from '../../terminal/output.js';
+import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
 
 export const command = (): Command =>
   createBulkCommand<SelectionFlags & { reason?: string; force?: boolean }>({

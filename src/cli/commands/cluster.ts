@@ -1,9 +1,9 @@
 import { Command, Option } from 'commander';
+import { continueOnOutputError } from '../../terminal/output.js';
+import { readCredentials } from '../../terminal/token-file.js';
 import { listSettings } from '../lib/config/configuration.js';
-import { continueOnOutputError } from '../lib/output.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
-import { readCredentials } from '../lib/token-file.js';
 
 interface Flags {
   readonly create?: boolean;
@@ -53,7 +53,7 @@ const apply = (): Command =>
         backupDir: flags.backupDir,
       };
       const file = await readFile(path);
-      const { applyCluster } = await import('../lib/cluster/apply.js');
+      const { applyCluster } = await import('../../installer/apply.js');
       await applyCluster(file, options);
     });
 
@@ -81,7 +81,7 @@ const install = (): Command =>
         const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
         const options = { ...toOptions(flags), token, out: flags.out };
         const file = await readFile(path);
-        const { installMachine } = await import('../lib/cluster/install.js');
+        const { installMachine } = await import('../../installer/install.js');
         await installMachine(file, name, options);
       },
     );
@@ -108,6 +108,6 @@ export async function listKnownSettings() {
 }
 
 async function readFile(path: string) {
-  const { readClusterFile } = await import('../lib/cluster/file.js');
+  const { readClusterFile } = await import('../../installer/file.js');
   return readClusterFile(path, await listKnownSettings());
 }

@@ -1,5 +1,5 @@
 import { Argument, Command } from 'commander';
-import { print } from '../lib/output.js';
+import { print } from '../../terminal/output.js';
 
 /** Each script passes the line up to the cursor to complete.ts, and evaluates none of it. */
 const SCRIPTS = {

@@ -1,15 +1,15 @@
 import { Command, Option } from 'commander';
-import { parseToken } from '../../protocol/token.js';
-import { jsonOption } from '../lib/command.js';
-import { printStderr, print, printList } from '../lib/output.js';
-import { column, formatItems } from '../lib/table.js';
-import {
-  type ResolvedConfig,
-  loadConfiguration,
-  type Setting,
-  listSettings,
-} from '../lib/config/configuration.js';
 import { nearest } from '../../protocol/nearest.js';
+import { parseToken } from '../../protocol/token.js';
+import { print, printList, printStderr } from '../../terminal/output.js';
+import { jsonOption } from '../lib/command.js';
+import {
+  listSettings,
+  loadConfiguration,
+  type ResolvedConfig,
+  type Setting,
+} from '../lib/config/configuration.js';
+import { column, formatItems } from '../lib/table.js';
 
 /** The module of a process that has a configuration. */
 interface ServiceModule {

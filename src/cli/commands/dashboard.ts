@@ -1,17 +1,17 @@
 import { spawn } from 'node:child_process';
 import type { Command } from 'commander';
+import { UsageError } from '../../terminal/exit.js';
+import { isTerminal } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { announce, untilStopped } from '../lib/lifetime.js';
-import { UsageError } from '../lib/exit.js';
-import { isTerminal } from '../lib/output.js';
-import { parseInteger } from '../lib/parse.js';
 import { DashboardProxy } from '../lib/dashboard-proxy.js';
+import { announce, untilStopped } from '../lib/lifetime.js';
 import { findOtherManagers } from '../lib/other-managers.js';
+import { parseInteger } from '../lib/parse.js';
 
 interface Flags extends ClusterFlags {
   readonly port: string;

@@ -2,42 +2,48 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { Command, Option } from 'commander';
-import { isWindows } from '../../../system/platform.js';
 import { createDirectory, openFailed } from '../../../storage/directory.js';
 import { replaceFileSync } from '../../../storage/files.js';
+import { isWindows } from '../../../system/platform.js';
+import { isServing } from '../../agent/files.js';
 import type { QuorateClient } from '../../client/index.js';
-import { sleep, systemClock } from '../../shared/clock.js';
 import { type Alert, isSameAlert } from '../../model/alert.js';
-import { formatAlert } from '../lib/describe.js';
+import { shellQuote } from '../../protocol/run-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import { packageRoot } from '../../shared/package.js';
+import { currentContext } from '../../terminal/contexts.js';
 import {
+  EXIT,
+  ExitError,
+  formatErrorMessage,
+  invalidConfig,
+  UsageError,
+} from '../../terminal/exit.js';
+import {
+  colorize,
+  continueOnOutputError,
+  formatCount,
+  formatDuration,
+  pluralize,
+  print,
+  printJson,
+  printStderr,
+} from '../../terminal/output.js';
+import {
+  allocateManagers,
   asChild,
   Child,
   formatExit,
   type LocalManager,
   managerArgs,
-  allocateManagers,
 } from '../lib/children.js';
-import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
-import { isServing } from '../../agent/files.js';
-import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
-import { currentContext } from '../lib/contexts.js';
 import { DEFAULT_MANAGERS } from '../lib/command.js';
-import { EXIT, ExitError, formatErrorMessage, UsageError, invalidConfig } from '../lib/exit.js';
+import { findLocalAgents, findRunningAgents } from '../lib/config/agents.js';
+import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../lib/demo/machines.js';
+import { formatAlert } from '../lib/describe.js';
 import { isUnderNpm, untilStopped } from '../lib/lifetime.js';
-import {
-  formatCount,
-  pluralize,
-  formatDuration,
-  printStderr,
-  continueOnOutputError,
-  colorize,
-  print,
-  printJson,
-} from '../lib/output.js';
-import { packageRoot } from '../../shared/package.js';
 import { parseInteger } from '../lib/parse.js';
-import { shellQuote } from '../../protocol/run-text.js';
 
 interface Flags {
   managers: string;

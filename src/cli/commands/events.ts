@@ -2,11 +2,11 @@ import type { Command } from 'commander';
 import type { EventType } from '../../model/event-types.js';
 import { formatPreemptor } from '../../model/preemption.js';
 import type { EventView } from '../../protocol/events.js';
-import { parseSince } from '../lib/date.js';
+import { colorizeState, formatTime, printResult } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { colorizeState, formatTime, printResult } from '../lib/output.js';
-import { parseId, omitUndefined, parseOptional } from '../lib/parse.js';
-import { sanitize } from '../lib/text.js';
+import { parseSince } from '../lib/date.js';
+import { omitUndefined, parseId, parseOptional } from '../lib/parse.js';
 
 interface Flags extends ClusterFlags {
   readonly follow?: boolean;

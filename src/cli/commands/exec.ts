@@ -2,10 +2,10 @@ import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
+import { continueOnOutputError, printJson, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { EXIT, ExitError, formatError } from '../lib/exit.js';
 import { resolveId } from '../lib/names.js';
-import { continueOnOutputError, printJson, printStderr } from '../lib/output.js';
 import { parseId, parseOptional } from '../lib/parse.js';
 
 interface Flags extends ClusterFlags {

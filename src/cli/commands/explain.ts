@@ -1,10 +1,10 @@
 import type { Command } from 'commander';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
+import { colorize, colorizeState, printResult } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { colorize, colorizeState, printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 import { formatTable } from '../lib/table.js';
-import { sanitize } from '../lib/text.js';
 
 export const command = (): Command =>
   createClusterCommand(

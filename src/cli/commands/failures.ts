@@ -1,9 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
 import type { ErrorGroup, FailureCount } from '../../model/error-groups.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
-import { EXIT, ExitError, toErrorCode, UsageError } from '../lib/exit.js';
+import { EXIT, ExitError, toErrorCode, UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
   formatDuration,
@@ -12,12 +10,14 @@ import {
   print,
   printJson,
   printStderr,
-} from '../lib/output.js';
+} from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
 import { parseLimit } from '../lib/parse.js';
-import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
-import { type FilterFlags, parseFilter, createKindOption } from '../lib/task-filter.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { createKindOption, type FilterFlags, parseFilter } from '../lib/task-filter.js';
 import { applyToMatches } from '../lib/task-selection.js';
-import { sanitize } from '../lib/text.js';
 import { RETRY } from './retry.js';
 
 interface Flags

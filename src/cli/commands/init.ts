@@ -1,13 +1,13 @@
 import { Command } from 'commander';
-import { systemClock } from '../../shared/clock.js';
 import { createInitialCa } from '../../manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
+import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
-import { withFirstCredentials } from '../lib/first-credentials.js';
-import { outOption } from '../lib/token-file.js';
-import { recoveryKeyOption } from '../lib/recovery-key.js';
+import { outOption } from '../../terminal/token-file.js';
 import { jsonOption } from '../lib/command.js';
+import { withFirstCredentials } from '../lib/first-credentials.js';
 import { announce } from '../lib/lifetime.js';
+import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 interface Flags {
   readonly dataDir: string;

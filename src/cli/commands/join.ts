@@ -2,14 +2,14 @@ import { Command } from 'commander';
 import { getStartCommand } from '../../agent/files.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
-import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { createJoinIntent, requireLeader } from '../../manager/bootstrap/join-intent.js';
+import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
+import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
 import { parseManagerAddresses } from '../lib/parse.js';
-import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
 
 interface Flags {
   readonly dataDir: string;

@@ -1,13 +1,13 @@
 import { type Command, Option } from 'commander';
-import { clusterNowMs } from '../lib/date.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
-import { parseId, parseLimit } from '../lib/parse.js';
-import { printResult, printStderr } from '../lib/output.js';
-import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
-import { printFirst, toListLimit } from '../lib/list-command.js';
-import { describeUsage, tryGetUsage } from '../lib/usage.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { printResult, printStderr } from '../../terminal/output.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
+import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
+import { printFirst, toListLimit } from '../lib/list-command.js';
+import { parseId, parseLimit } from '../lib/parse.js';
+import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
+import { describeUsage, tryGetUsage } from '../lib/usage.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
   order?: 'newest' | 'oldest';

@@ -1,18 +1,23 @@
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
-import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
-import { isDirectory, requireAccess } from '../lib/config/agents.js';
+import { createHttpTransport } from '../../client/http-call.js';
+import { parseToken, withSystemCa } from '../../protocol/token.js';
+import { type Contexts, readContexts, writeContexts } from '../../terminal/contexts.js';
+import { UsageError } from '../../terminal/exit.js';
+import { pluralize, print, printList, printResult } from '../../terminal/output.js';
+import {
+  baseUrlFor,
+  readCredentials,
+  systemCaOption,
+  tokenFileOption,
+} from '../../terminal/token-file.js';
 import { jsonOption, requestTimeoutOption } from '../lib/command.js';
-import { UsageError } from '../lib/exit.js';
-import { pluralize, print, printList, printResult } from '../lib/output.js';
+import { isDirectory, requireAccess } from '../lib/config/agents.js';
 import { ListCommand } from '../lib/list-command.js';
+import { findOtherManagers } from '../lib/other-managers.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
 import { column, formatItems } from '../lib/table.js';
-import { type Contexts, readContexts, writeContexts } from '../lib/contexts.js';
-import { baseUrlFor, systemCaOption, tokenFileOption, readCredentials } from '../lib/token-file.js';
-import { findOtherManagers } from '../lib/other-managers.js';
-import { parseToken, withSystemCa } from '../../protocol/token.js';
 
 interface Flags {
   readonly context?: string;
@@ -83,7 +88,7 @@ async function addContext(
       parseToken(each.token ?? '')?.cluster === parseToken(token ?? '')?.cluster &&
       provided.every((address) => each.managers.includes(address)),
   )?.tunnel;
-  const ssh = tunnel && new (await import('../lib/ssh-tunnel.js')).SshTunnel(tunnel);
+  const ssh = tunnel && new (await import('../../terminal/ssh-tunnel.js')).SshTunnel(tunnel);
   await ssh?.open(timeoutMs, provided);
   const transport = createHttpTransport({ ...credentials, redirect: ssh?.redirect });
   const client = new Client({

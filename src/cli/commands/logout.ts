@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import { readContexts } from '../lib/contexts.js';
+import { readContexts } from '../../terminal/contexts.js';
 import { removeContext } from './login.js';
 
 export const command = (): Command =>

@@ -2,11 +2,11 @@ import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOptions } from '../../client/logs.js';
+import { UsageError } from '../../terminal/exit.js';
+import { colorize, pluralize, printJson, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { pluralize, printStderr, colorize, printJson } from '../lib/output.js';
 import { parseSince } from '../lib/date.js';
 import { formatLineTime } from '../lib/log-lines.js';
-import { UsageError } from '../lib/exit.js';
 import { parseId, parseInteger } from '../lib/parse.js';
 import {
   createLinePrinter,

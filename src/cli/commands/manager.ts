@@ -1,17 +1,17 @@
 import { Command, Option } from 'commander';
+import type { ManagerOptions } from '../../manager/options.js';
 import {
   DEFAULT_LIMITS,
   DEFAULT_TIMING,
   formatDurationFlag,
   toFlag,
 } from '../../manager/shared/config.js';
-import type { ManagerOptions } from '../../manager/options.js';
+import { ExitError, formatError, toExitCode } from '../../terminal/exit.js';
+import { continueOnOutputError, printStderr } from '../../terminal/output.js';
+import { readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { collect } from '../lib/command.js';
-import { configurable, addServiceOptions, type ServiceFlags } from '../lib/config/configuration.js';
-import { ExitError, formatError, toExitCode } from '../lib/exit.js';
+import { addServiceOptions, configurable, type ServiceFlags } from '../lib/config/configuration.js';
 import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
-import { tokenFileOption, readCredentials } from '../lib/token-file.js';
-import { printStderr, continueOnOutputError } from '../lib/output.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
 export type Flags = ManagerOptions & ServiceFlags & { readonly tokenFile?: string };

@@ -1,8 +1,19 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { sleep, systemClock } from '../../shared/clock.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import { updateContextManagers } from '../../terminal/contexts.js';
+import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.js';
+import {
+  formatDuration,
+  print,
+  printJson,
+  printList,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
+import { baseUrlFor } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -10,17 +21,6 @@ import {
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { EXIT, formatErrorMessage, ExitError } from '../lib/exit.js';
-import {
-  formatDuration,
-  printStderr,
-  print,
-  printJson,
-  printList,
-  printResult,
-} from '../lib/output.js';
-import { updateContextManagers } from '../lib/contexts.js';
-import { baseUrlFor } from '../lib/token-file.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
 import { column, formatItems, numberColumn } from '../lib/table.js';
 

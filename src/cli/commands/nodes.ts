@@ -1,30 +1,30 @@
 import { type Command, Option } from 'commander';
 import { findWriter, waitUntilDrained } from '../../client/drain.js';
-import { systemClock } from '../../shared/clock.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
-import { clusterNowMs } from '../lib/date.js';
+import type { NodeView } from '../../protocol/schemas/nodes.js';
+import { systemClock } from '../../shared/clock.js';
 import {
-  type ClusterFlags,
-  createClusterCommand,
-  createListCommand,
-  forEachId,
-  withClient,
-  CHANGES_STAY,
-  createChangeCommand,
-} from '../lib/command.js';
-import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
-import {
-  formatTime,
-  printStderr,
   continueOnOutputError,
+  formatTime,
   pluralize,
   print,
   printJson,
   printList,
   printResult,
-} from '../lib/output.js';
+  printStderr,
+} from '../../terminal/output.js';
+import {
+  CHANGES_STAY,
+  type ClusterFlags,
+  createChangeCommand,
+  createClusterCommand,
+  createListCommand,
+  forEachId,
+  withClient,
+} from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
+import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
 import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
-import type { NodeView } from '../../protocol/schemas/nodes.js';
 
 interface ListFlags extends ClusterFlags {
   readonly text?: string;

@@ -1,20 +1,20 @@
 import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Client } from '../../client/client.js';
-import { systemRandom, randomString } from '../../shared/random.js';
 import { getSocketPath } from '../../client/unix-socket.js';
-import { UsageError } from '../lib/exit.js';
-import { updateContextManagers } from '../lib/contexts.js';
-import { createTokenFile } from '../lib/token-file.js';
+import { shellQuote } from '../../protocol/run-text.js';
+import { packageRoot } from '../../shared/package.js';
+import { randomString, systemRandom } from '../../shared/random.js';
+import { updateContextManagers } from '../../terminal/contexts.js';
+import { UsageError } from '../../terminal/exit.js';
+import { printResult } from '../../terminal/output.js';
+import { createTokenFile } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
   createClusterCommand,
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { printResult } from '../lib/output.js';
-import { packageRoot } from '../../shared/package.js';
-import { shellQuote } from '../../protocol/run-text.js';
 
 const CONFIGURATION = 'prometheus.yml';
 const TUNNEL_CONFIGURATION = 'prometheus-ssh.yml';

@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander';
-import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { pluralize, printResult } from '../lib/output.js';
-import { parseDurationFlag, parseId, omitUndefined, parseOptional } from '../lib/parse.js';
-import { ProgressBar } from '../lib/progress.js';
 import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
+import { pluralize, printResult } from '../../terminal/output.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
+import { ProgressBar } from '../lib/progress.js';
 import { createKindOption } from '../lib/task-filter.js';
 
 interface Flags extends ClusterFlags, PurgeFilter {

@@ -1,5 +1,9 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
+import { formatExactDuration } from '../../model/durations.js';
+import { formatOptions } from '../../model/options/option.js';
+import { QUEUE_ROWS } from '../../model/options/queue.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
 import {
   GROUP_ORDERS,
@@ -7,32 +11,28 @@ import {
   type QueueOptions,
   type QueueView,
 } from '../../protocol/schemas/queues.js';
-import {
-  type ClusterFlags,
-  createClusterCommand,
-  createListCommand,
-  withClient,
-} from '../lib/command.js';
-import { UsageError } from '../lib/exit.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
-import { formatExactDuration } from '../../model/durations.js';
+import { UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
   formatDuration,
   formatTime,
   print,
   printJson,
-  printStderr,
   printList,
   printResult,
-} from '../lib/output.js';
-import { formatOldest, formatQueues, formatState, formatPercent } from '../lib/queue-table.js';
+  printStderr,
+} from '../../terminal/output.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  createListCommand,
+  withClient,
+} from '../lib/command.js';
 import { formatGroup, formatGroups } from '../lib/group-table.js';
-import { parseId } from '../lib/parse.js';
-import { formatFields, formatTable } from '../lib/table.js';
 import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
-import { QUEUE_ROWS } from '../../model/options/queue.js';
-import { formatOptions } from '../../model/options/option.js';
+import { parseId } from '../lib/parse.js';
+import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queue-table.js';
+import { formatFields, formatTable } from '../lib/table.js';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;

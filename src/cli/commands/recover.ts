@@ -1,15 +1,15 @@
 import { Command, Option } from 'commander';
-import { getStartCommand } from '../../agent/files.js';
 import { logIndex } from '../../../raft/ids.js';
+import { getStartCommand } from '../../agent/files.js';
 import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
 import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
 import type { CommandRef } from '../../manager/bootstrap/void.js';
 import { ConfigError } from '../../manager/shared/config.js';
 import { systemRandom } from '../../shared/random.js';
-import { confirm } from '../lib/confirm.js';
+import { EXIT, ExitError, formatErrorMessage, UsageError } from '../../terminal/exit.js';
+import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
 import { collect, jsonOption } from '../lib/command.js';
-import { EXIT, ExitError, formatErrorMessage, UsageError } from '../lib/exit.js';
-import { formatCount, printStderr, print, printJson } from '../lib/output.js';
+import { confirm } from '../lib/confirm.js';
 import { salvage } from './salvage.js';
 
 interface Flags {

@@ -1,30 +1,30 @@
 import { hostname } from 'node:os';
 import { Command } from 'commander';
 import { getStartCommand } from '../../agent/files.js';
-import { systemClock } from '../../shared/clock.js';
+import { findLeftVolumes, findVolumesDir } from '../../agent/volumes-dir.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import {
   decryptCas,
-  readStoredCas,
-  type RestoreOptions,
-  restore,
   decryptSecrets,
+  type RestoreOptions,
+  readStoredCas,
+  restore,
 } from '../../manager/bootstrap/restore.js';
 import { parseAddressBook } from '../../manager/members/address-book.js';
-import { systemRandom } from '../../shared/random.js';
-import { withFirstCredentials } from '../lib/first-credentials.js';
-import { confirm } from '../lib/confirm.js';
-import { jsonOption } from '../lib/command.js';
-import { EXIT, ExitError, UsageError } from '../lib/exit.js';
-import { rethrowReadError } from '../lib/file-error.js';
-import { announce } from '../lib/lifetime.js';
-import { printStderr, print } from '../lib/output.js';
-import { parseId } from '../lib/parse.js';
-import { formatBackup, withProgress } from './backup.js';
-import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
-import { findLeftVolumes, findVolumesDir } from '../../agent/volumes-dir.js';
 import { describeUnset } from '../../model/secret.js';
+import { systemClock } from '../../shared/clock.js';
+import { systemRandom } from '../../shared/random.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { print, printStderr } from '../../terminal/output.js';
+import { jsonOption } from '../lib/command.js';
+import { confirm } from '../lib/confirm.js';
+import { rethrowReadError } from '../lib/file-error.js';
+import { withFirstCredentials } from '../lib/first-credentials.js';
+import { announce } from '../lib/lifetime.js';
+import { parseId } from '../lib/parse.js';
+import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
+import { formatBackup, withProgress } from './backup.js';
 
 interface Flags {
   readonly dataDir: string;

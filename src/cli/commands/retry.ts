@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { colorizeState, printStderr } from '../lib/output.js';
+import { colorizeState, printStderr } from '../../terminal/output.js';
 import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
 
 const MAX_SHOWN = 10;

@@ -2,9 +2,9 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/services.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
-import { printStderr } from '../lib/output.js';
+import { printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { parseDurationFlag } from '../lib/parse.js';
-import { sanitize } from '../lib/text.js';
 
 export interface RolloutFlags {
   readonly detach?: boolean;

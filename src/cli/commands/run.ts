@@ -1,30 +1,30 @@
 import { constants } from 'node:os';
-import { attemptLimit } from '../../model/attempts.js';
 import type { Command } from 'commander';
-import { uuidv7 } from '../lib/ids.js';
 import type { Client } from '../../client/client.js';
+import { getSuccessor, isSharedTask } from '../../client/join.js';
 import { pause } from '../../client/retry.js';
-import { systemClock, type Timer } from '../../shared/clock.js';
+import { attemptLimit } from '../../model/attempts.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
+import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
+import { systemClock, type Timer } from '../../shared/clock.js';
+import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
+import {
+  colorize,
+  continueOnOutputError,
+  formatDuration,
+  printJson,
+  printStderr,
+} from '../../terminal/output.js';
+import { formatErrorLine } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { formatDependencies, formatProgress } from '../lib/describe.js';
-import { EXIT, ExitError, formatError } from '../lib/exit.js';
+import { uuidv7 } from '../lib/ids.js';
 import { createDuplicateCheck } from '../lib/lifetime.js';
-import {
-  formatDuration,
-  printStderr,
-  continueOnOutputError,
-  colorize,
-  printJson,
-} from '../lib/output.js';
-import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
-import { printLog } from './logs.js';
-import { formatErrorLine } from '../lib/text.js';
-import { getSuccessor, isSharedTask } from '../../client/join.js';
-import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/task-flags.js';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflow-file.js';
 import { followWorkflow, formatCounts } from '../lib/workflow-progress.js';
+import { printLog } from './logs.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   quiet?: boolean;

@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import { isIgnored } from '../../../storage/directory.js';
 import { getAgentFolder } from '../../agent/files.js';
 import { findVolumesDir, hasVolumes } from '../../agent/volumes-dir.js';
-import { systemClock } from '../../shared/clock.js';
 import { openSalvage, type SalvageReport } from '../../manager/bootstrap/salvage.js';
+import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
 import { confirm } from '../lib/confirm.js';
-import { EXIT, ExitError, UsageError } from '../lib/exit.js';
-import { formatCount, print, printJson, printStderr } from '../lib/output.js';
 
 /** What lets an agent keep its node, its containers, its token and the logs of its tasks. */
 const AGENT_FILES = ['worker.json', 'token', 'address', 'logs'];

@@ -1,14 +1,9 @@
 import type { Command } from 'commander';
+import { having } from '../../model/options/option.js';
+import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
+import { TASK_ROWS } from '../../model/options/task.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
-import {
-  type ClusterFlags,
-  createClusterCommand,
-  createListCommand,
-  withClient,
-  createChangeCommand,
-} from '../lib/command.js';
-import { formatRun } from '../lib/describe.js';
-import { UsageError } from '../lib/exit.js';
+import { UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
   formatDuration,
@@ -16,17 +11,22 @@ import {
   pluralize,
   printList,
   printResult,
-} from '../lib/output.js';
-import { formatByApplication, resolveId } from '../lib/names.js';
-import { parseId } from '../lib/parse.js';
-import { formatFields, column, numberColumn } from '../lib/table.js';
-import { addTaskOptions, type TaskFlags, buildTaskRequest } from '../lib/task-flags.js';
+} from '../../terminal/output.js';
+import {
+  type ClusterFlags,
+  createChangeCommand,
+  createClusterCommand,
+  createListCommand,
+  withClient,
+} from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
-import { readWorkflowFile } from '../lib/workflow-file.js';
+import { formatRun } from '../lib/describe.js';
+import { formatByApplication, resolveId } from '../lib/names.js';
 import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/option-flags.js';
-import { having } from '../../model/options/option.js';
-import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
-import { TASK_ROWS } from '../../model/options/task.js';
+import { parseId } from '../lib/parse.js';
+import { column, formatFields, numberColumn } from '../lib/table.js';
+import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/task-flags.js';
+import { readWorkflowFile } from '../lib/workflow-file.js';
 
 export function command(): Command {
   const schedules = createListCommand(

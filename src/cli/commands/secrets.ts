@@ -4,6 +4,8 @@ import type { Command } from 'commander';
 import { APPLICATION_PATTERN } from '../../model/application.js';
 import { APPLICATION_SECRET_PATTERN } from '../../model/secret.js';
 import type { SecretView } from '../../protocol/schemas/secrets.js';
+import { UsageError } from '../../terminal/exit.js';
+import { formatTime, printList, printResult, printStderr } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -12,8 +14,6 @@ import {
   withClient,
 } from '../lib/command.js';
 import { parseEnvFile } from '../lib/config/env-file.js';
-import { UsageError } from '../lib/exit.js';
-import { formatTime, printList, printResult, printStderr } from '../lib/output.js';
 import { parseInteger, parseOptional } from '../lib/parse.js';
 import { readSecret } from '../lib/read-secret.js';
 import { column, formatItems, numberColumn } from '../lib/table.js';

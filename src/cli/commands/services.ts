@@ -1,9 +1,20 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { sleep, systemClock } from '../../shared/clock.js';
 import { formatDifference, formatRelease } from '../../model/differences.js';
+import { MAX_REPLICAS } from '../../model/options/service.js';
+import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
 import { QuorateError } from '../../protocol/errors.js';
-import type { InstanceView, ServiceView, ServiceSummary } from '../../protocol/schemas/services.js';
+import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
+import type { Usage } from '../../protocol/schemas/usage.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import {
+  formatDuration,
+  formatTime,
+  printList,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -12,23 +23,19 @@ import {
   withClient,
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
-import { formatByApplication, resolveId } from '../lib/names.js';
 import { formatLineTime, LogLines } from '../lib/log-lines.js';
-import { formatDuration, formatTime, printStderr, printList, printResult } from '../lib/output.js';
-import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
-import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
-import { sanitize } from '../lib/text.js';
+import { formatByApplication, resolveId } from '../lib/names.js';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 import { describeGrowth, tryGetUsage, usageColumns } from '../lib/usage.js';
-import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
-import type { Usage } from '../../protocol/schemas/usage.js';
 import { createExecCommand } from './exec.js';
 import {
   addTimeOptions,
   MAX_LINES,
   parseTimeFlags,
-  tail,
   type TimeFlags,
   type TimeOptions,
+  tail,
 } from './logs.js';
 import {
   addRolloutOptions,
@@ -36,7 +43,6 @@ import {
   parseRolloutFlags,
   type RolloutFlags,
 } from './rollout.js';
-import { MAX_REPLICAS } from '../../model/options/service.js';
 
 type ChangeFlags = ClusterFlags & RolloutFlags;
 

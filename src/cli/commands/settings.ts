@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
+import { formatMemory, print, printJson } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { formatMemory, print, printJson } from '../lib/output.js';
 import { omitUndefined, parseOptional, parseSizeBytes } from '../lib/parse.js';
 
 const MIB = 1 << 20;

@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import { parsePayload } from '../../model/json-numbers.js';
+import { UsageError } from '../../terminal/exit.js';
+import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { UsageError } from '../lib/exit.js';
-import { printResult } from '../lib/output.js';
 import { omitUndefined, parseId } from '../lib/parse.js';
 
 export const command = (): Command =>

@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander';
 import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
 import type { TaskUsage } from '../../protocol/schemas/usage.js';
+import { formatCount, printList, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { resolveId } from '../lib/names.js';
-import { formatCount, printList, printStderr } from '../lib/output.js';
 import { omitUndefined, parseId, parseInteger, parseOptional } from '../lib/parse.js';
 import { column, formatItems, numberColumn } from '../lib/table.js';
 import { describeGrowth, usageColumns } from '../lib/usage.js';

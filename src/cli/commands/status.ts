@@ -1,31 +1,37 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
+import { isPermanent } from '../../protocol/errors.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import { updateContextManagers } from '../lib/contexts.js';
+import type { ManagerView } from '../../protocol/schemas/managers.js';
+import { updateContextManagers } from '../../terminal/contexts.js';
+import {
+  describeError,
+  EXIT,
+  ExitError,
+  formatErrorMessage,
+  toErrorCode,
+} from '../../terminal/exit.js';
+import {
+  colorize,
+  colorizeState,
+  formatCount,
+  formatMemory,
+  print,
+  printJson,
+  printStderr,
+} from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
-  resolveTarget,
   getUnreachableHint,
+  resolveTarget,
   withClient,
 } from '../lib/command.js';
 import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
-import { isPermanent } from '../../protocol/errors.js';
-import { toErrorCode, EXIT, ExitError, describeError, formatErrorMessage } from '../lib/exit.js';
-import {
-  formatCount,
-  formatMemory,
-  printStderr,
-  colorize,
-  colorizeState,
-  print,
-  printJson,
-} from '../lib/output.js';
-import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
-import { formatClusterVersion } from './upgrade.js';
 import { findOtherManagers } from '../lib/other-managers.js';
-import type { ManagerView } from '../../protocol/schemas/managers.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { formatClusterVersion } from './upgrade.js';
 
 interface ManagerStatus {
   readonly address: string;

@@ -3,50 +3,50 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { TasksRejectedError } from '../../client/errors.js';
 import { HIDDEN } from '../../model/access.js';
+import { parseDocument } from '../../model/json-numbers.js';
 import type { ExecRun } from '../../model/model.js';
+import { REQUEST_ROWS } from '../../model/options/task.js';
+import { LineSplitter, type NdjsonLine } from '../../protocol/ndjson.js';
 import type { TaskRequest, TaskView } from '../../protocol/schemas/tasks.js';
-import {
-  type ClusterFlags,
-  createClusterCommand,
-  withClient,
-  forEachConcurrently,
-} from '../lib/command.js';
+import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import {
   EXIT,
   ExitError,
   formatError,
-  toExitCode,
-  UsageError,
   formatErrorMessage,
   toErrorCode,
-} from '../lib/exit.js';
-import { uuidv7 } from '../lib/ids.js';
+  toExitCode,
+  UsageError,
+} from '../../terminal/exit.js';
 import {
+  colorizeState,
+  continueOnOutputError,
   formatCount,
   pluralize,
-  printStderr,
-  continueOnOutputError,
-  colorizeState,
   printResult,
-} from '../lib/output.js';
+  printStderr,
+} from '../../terminal/output.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachConcurrently,
+  withClient,
+} from '../lib/command.js';
+import { uuidv7 } from '../lib/ids.js';
 import { parseId } from '../lib/parse.js';
+import { ProgressBar } from '../lib/progress.js';
 import {
   addTaskOptions,
+  buildTaskRequest,
+  type CommandDefaults,
   commandDefaults,
   rejectSingleTaskFlags,
-  type CommandDefaults,
-  withCommandDefaults,
   type TaskFlags,
   taskDefaults,
-  buildTaskRequest,
+  withCommandDefaults,
 } from '../lib/task-flags.js';
-import { ProgressBar } from '../lib/progress.js';
-import { parseDocument } from '../../model/json-numbers.js';
-import { LineSplitter, type NdjsonLine } from '../../protocol/ndjson.js';
-import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflow-file.js';
 import { followWorkflow } from '../lib/workflow-progress.js';
-import { REQUEST_ROWS } from '../../model/options/task.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
   file?: string;

@@ -1,25 +1,25 @@
 import { type Command, Option } from 'commander';
-import { createHttpTransport } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
-import { clusterNowMs } from '../lib/date.js';
+import { createHttpTransport } from '../../client/http-call.js';
 import { ROLES, type Role } from '../../model/access.js';
 import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
-import { systemRandom, randomString } from '../../shared/random.js';
-import { withPendingSecret } from '../lib/pending-secret.js';
-import { createTokenFile, outOption, systemCaOption } from '../lib/token-file.js';
+import { withSystemCa } from '../../protocol/token.js';
+import { randomString, systemRandom } from '../../shared/random.js';
+import { UsageError } from '../../terminal/exit.js';
+import { formatDuration, print, printJson, printList, printResult } from '../../terminal/output.js';
+import { createTokenFile, outOption, systemCaOption } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
+  collect,
   createClusterCommand,
   createListCommand,
-  collect,
   withClient,
 } from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
 import { formatLabels } from '../lib/describe.js';
-import { UsageError } from '../lib/exit.js';
-import { formatDuration, print, printJson, printList, printResult } from '../lib/output.js';
 import { parseDurationFlag, parseId, parsePairs } from '../lib/parse.js';
+import { withPendingSecret } from '../lib/pending-secret.js';
 import { column, formatItems } from '../lib/table.js';
-import { withSystemCa } from '../../protocol/token.js';
 
 interface CreateFlags extends ClusterFlags {
   readonly role: Role;

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander';
 import type { TaskUpdate } from '../../protocol/schemas/tasks.js';
-import { UsageError } from '../lib/exit.js';
-import { parseInteger, omitUndefined, parseOptional } from '../lib/parse.js';
+import { UsageError } from '../../terminal/exit.js';
+import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
 import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
 
 interface Flags extends SelectionFlags {

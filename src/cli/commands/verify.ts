@@ -1,8 +1,8 @@
 import type { Command } from 'commander';
 import type { Verification } from '../../protocol/schemas/managers.js';
+import { EXIT, ExitError } from '../../terminal/exit.js';
+import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { EXIT, ExitError } from '../lib/exit.js';
-import { printResult } from '../lib/output.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { formatTable } from '../lib/table.js';
 

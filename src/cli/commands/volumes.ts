@@ -1,5 +1,8 @@
 import type { Command } from 'commander';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import { EXIT, ExitError } from '../../terminal/exit.js';
+import { formatTime, printList, printResult } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -7,12 +10,9 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { EXIT, ExitError } from '../lib/exit.js';
-import { sanitize } from '../lib/text.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
-import { formatTime, printList, printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
-import { formatFields, column } from '../lib/table.js';
+import { column, formatFields } from '../lib/table.js';
 
 export const command = (): Command =>
   createListCommand(

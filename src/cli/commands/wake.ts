@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
+import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
-import { printResult } from '../lib/output.js';
 import { parseId } from '../lib/parse.js';
 
 export const command = (): Command =>

@@ -1,30 +1,33 @@
-import { isWindows } from '../../../system/platform.js';
-import { rejectOnWindows } from '../../worker/create-executors.js';
-import { getDefaultSlots, runsInProcesses } from '../../worker/create-handlers.js';
-import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
-import { getDefaultDataDir, hasCertificate } from '../../worker/data-dir.js';
-import { findOwnInstance } from '../../worker/own-instance.js';
-import { isRestartSignal } from '../../worker/signals.js';
-import { isIP } from 'node:net';
 import { existsSync, readdirSync, statSync } from 'node:fs';
+import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Command, Option } from 'commander';
-import { nodeId } from '../../model/ids.js';
-import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
+import { isWindows } from '../../../system/platform.js';
 import { isLoopback } from '../../client/loopback.js';
+import { nodeId } from '../../model/ids.js';
+import { GRANT_ADVICE, parseGrant } from '../../model/options/engine.js';
+import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
+import { nameOf } from '../../protocol/flag-names.js';
+import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.js';
+import { continueOnOutputError, pluralize, printStderr } from '../../terminal/output.js';
+import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
+import { rejectOnWindows } from '../../worker/create-executors.js';
+import { getDefaultSlots, runsInProcesses } from '../../worker/create-handlers.js';
+import { getDefaultDataDir, hasCertificate } from '../../worker/data-dir.js';
 import type { ContainerPolicy } from '../../worker/executors/docker/policy.js';
 import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec-user.js';
-import { type Isolation, ISOLATION_MODES } from '../../worker/executors/exec/launcher.js';
+import { ISOLATION_MODES, type Isolation } from '../../worker/executors/exec/launcher.js';
+import { claimDescendants } from '../../worker/executors/exec/stop-scope.js';
+import { isHost, isPortRange, type WorkerOptions } from '../../worker/options.js';
+import { findOwnInstance } from '../../worker/own-instance.js';
+import { isRestartSignal } from '../../worker/signals.js';
 import { collect, managersOption } from '../lib/command.js';
-import { configurable, addServiceOptions, type ServiceFlags } from '../lib/config/configuration.js';
-import { EXIT, ExitError, formatError, UsageError, invalidConfig } from '../lib/exit.js';
+import { addServiceOptions, configurable, type ServiceFlags } from '../lib/config/configuration.js';
 import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
-import { pluralize, printStderr, continueOnOutputError } from '../lib/output.js';
-import { baseUrlFor, tokenFileOption, readCredentials } from '../lib/token-file.js';
-import { serviceManager } from '../lib/sd-notify.js';
 import {
+  omitUndefined,
   parseCpuMillis,
   parseDeviceIds,
   parseDurationFlag,
@@ -33,14 +36,11 @@ import {
   parseInteger,
   parseManagerAddresses,
   parseMemoryMiB,
-  parsePairs,
-  omitUndefined,
   parseOptional,
+  parsePairs,
   parseSizeBytes,
 } from '../lib/parse.js';
-import { nameOf } from '../../protocol/flag-names.js';
-import { GRANT_ADVICE, parseGrant } from '../../model/options/engine.js';
-import { claimDescendants } from '../../worker/executors/exec/stop-scope.js';
+import { serviceManager } from '../lib/sd-notify.js';
 
 export interface Flags extends ServiceFlags {
   managers: string;

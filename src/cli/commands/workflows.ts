@@ -1,26 +1,26 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { MEMBER_STATES, type MemberState } from '../../model/workflow.js';
 import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
-import { clusterNowMs } from '../lib/date.js';
-import { formatDependencies, formatLabels, formatNoNode } from '../lib/describe.js';
-import { UsageError } from '../lib/exit.js';
+import { UsageError } from '../../terminal/exit.js';
 import {
   colorizeState,
   formatCount,
   formatDuration,
   formatTime,
-  printStderr,
   printList,
   printResult,
-} from '../lib/output.js';
+  printStderr,
+} from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
+import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
+import { formatDependencies, formatLabels, formatNoNode } from '../lib/describe.js';
+import { printFirst } from '../lib/list-command.js';
 import { parseId, parseLimit } from '../lib/parse.js';
-import { formatFields, column, formatItems, numberColumn } from '../lib/table.js';
-import { sanitize } from '../lib/text.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 import { formatMemberId } from '../lib/workflow-logs.js';
 import { countEnded, formatCounts, formatMemberState } from '../lib/workflow-progress.js';
-import { printFirst } from '../lib/list-command.js';
 
 interface Flags extends ClusterFlags {
   limit: string;

@@ -1,8 +1,21 @@
 import { Command, Option } from 'commander';
-import { createHttpTransport } from '../../client/http-call.js';
-import { Client } from '../../client/client.js';
-import { systemClock } from '../../shared/clock.js';
 import { readAccess } from '../../agent/files.js';
+import { Client } from '../../client/client.js';
+import { createHttpTransport } from '../../client/http-call.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { parseToken } from '../../protocol/token.js';
+import { systemClock } from '../../shared/clock.js';
+import { decodeToJson } from '../../shared/payload.js';
+import { currentContext, type Tunnel } from '../../terminal/contexts.js';
+import { EXIT, ExitError, formatError, toExitCode } from '../../terminal/exit.js';
+import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
+import type { SshTunnel } from '../../terminal/ssh-tunnel.js';
+import {
+  baseUrlFor,
+  type Credentials,
+  readCredentials,
+  tokenFileOption,
+} from '../../terminal/token-file.js';
 import {
   chooseLocalAgent,
   findAgents,
@@ -15,18 +28,10 @@ import {
   waitForAgent,
 } from './config/agents.js';
 import { findPeers } from './config/local-peers.js';
-import { QuorateError } from '../../protocol/errors.js';
-import { parseToken } from '../../protocol/token.js';
-import { EXIT, ExitError, formatError, toExitCode } from './exit.js';
-import { ListCommand } from './list-command.js';
-import { printStderr, continueOnOutputError, printResult } from './output.js';
-import { resolveId } from './names.js';
 import { readDate } from './date.js';
-import { parseDurationFlag, parseManagerAddresses, parseId } from './parse.js';
-import { currentContext, type Tunnel } from './contexts.js';
-import type { SshTunnel } from './ssh-tunnel.js';
-import { baseUrlFor, type Credentials, tokenFileOption, readCredentials } from './token-file.js';
-import { decodeToJson } from '../../shared/payload.js';
+import { ListCommand } from './list-command.js';
+import { resolveId } from './names.js';
+import { parseDurationFlag, parseId, parseManagerAddresses } from './parse.js';
 
 export const DEFAULT_MANAGERS = 'http://127.0.0.1:7101';
 /** Where `quorate dev` and the README put the next managers of that cluster. */
@@ -180,7 +185,9 @@ interface Target {
 let sharedTunnel: Promise<SshTunnel> | undefined;
 /** All clients of a command share the same `ssh` processes. */
 function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
-  sharedTunnel ??= import('./ssh-tunnel.js').then(({ SshTunnel }) => new SshTunnel(machines));
+  sharedTunnel ??= import('../../terminal/ssh-tunnel.js').then(
+    ({ SshTunnel }) => new SshTunnel(machines),
+  );
   return sharedTunnel;
 }
 

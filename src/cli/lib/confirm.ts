@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline/promises';
-import { printStderr } from './output.js';
+import { printStderr } from '../../terminal/output.js';
 
 /** Asks a question on the terminal. Returns false without a terminal. */
 export async function confirm(question: string): Promise<boolean> {

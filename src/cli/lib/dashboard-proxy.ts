@@ -1,22 +1,22 @@
 import {
   createServer,
   type IncomingMessage,
+  request as plainRequest,
   type Server,
   type ServerResponse,
-  request as plainRequest,
 } from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import { type Trust, createTrust } from '../../client/trust.js';
+import { createTrust, type Trust } from '../../client/trust.js';
 import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
-import { systemClock } from '../../shared/clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
 import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pages.js';
 import type { Route } from '../../protocol/routes/route.js';
 import { routes } from '../../protocol/routes.js';
 import { bearer, loginHeader } from '../../protocol/token.js';
-import { systemRandom, randomString } from '../../shared/random.js';
-import type { Credentials } from './token-file.js';
+import { systemClock } from '../../shared/clock.js';
+import { randomString, systemRandom } from '../../shared/random.js';
+import type { Credentials } from '../../terminal/token-file.js';
 
 const KEY_LENGTH = 32;
 const MAX_BODY_BYTES = 1 << 20;

@@ -1,7 +1,7 @@
-import { systemClock } from '../../shared/clock.js';
-import type { WallTime } from '../../model/time.js';
 import { parseDurationMs } from '../../model/durations.js';
-import { UsageError } from './exit.js';
+import type { WallTime } from '../../model/time.js';
+import { systemClock } from '../../shared/clock.js';
+import { UsageError } from '../../terminal/exit.js';
 
 /** Smaller differences are ignored: the header has whole seconds, and arrives late. */
 const TOLERANCE_MS = 3000;

@@ -1,8 +1,16 @@
 import type { Alert } from '../../model/alert.js';
+import { attemptLimit, getShownAttempt, groupRuns } from '../../model/attempts.js';
+import { formatErrorChain } from '../../model/error-text.js';
+import { stringifyJson } from '../../model/json-numbers.js';
+import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
+import { describePayload } from '../../model/payload.js';
+import { formatPreemptor } from '../../model/preemption.js';
+import { getCondition } from '../../model/task-condition.js';
+import type { WallTime } from '../../model/time.js';
+import { formatRun as formatRawRun } from '../../protocol/run-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import { attemptLimit, getShownAttempt, groupRuns } from '../../model/attempts.js';
 import {
   colorize,
   colorizeState,
@@ -11,17 +19,9 @@ import {
   formatMemory,
   formatTime,
   pluralize,
-} from './output.js';
-import type { WallTime } from '../../model/time.js';
-import { formatFields, column, formatItems, type ItemColumn, numberColumn } from './table.js';
-import { formatErrorLine, sanitize } from './text.js';
-import { formatRun as formatRawRun } from '../../protocol/run-text.js';
-import { stringifyJson } from '../../model/json-numbers.js';
-import { formatErrorChain } from '../../model/error-text.js';
-import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
-import { describePayload } from '../../model/payload.js';
-import { formatPreemptor } from '../../model/preemption.js';
-import { getCondition } from '../../model/task-condition.js';
+} from '../../terminal/output.js';
+import { formatErrorLine, sanitize } from '../../terminal/text.js';
+import { column, formatFields, formatItems, type ItemColumn, numberColumn } from './table.js';
 
 /** Formats tasks and nodes for people. */
 

@@ -1,4 +1,4 @@
-import { UsageError } from './exit.js';
+import { UsageError } from '../../terminal/exit.js';
 
 const REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such file',

@@ -1,13 +1,13 @@
 import { computeFingerprint } from '../../client/fetch-ca.js';
-import { systemClock } from '../../shared/clock.js';
 import {
-  saveInitialRecoveryKey,
   createInitialToken,
+  saveInitialRecoveryKey,
 } from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
+import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
-import { createTokenFile } from './token-file.js';
+import { createTokenFile } from '../../terminal/token-file.js';
 
 /**
  * Gives a new cluster its first admin token and its recovery key. `create` prepares the data

@@ -1,8 +1,8 @@
 import type { GroupView } from '../../protocol/schemas/queues.js';
+import { formatCount, formatDuration } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { clusterNowMs } from './date.js';
-import { formatCount, formatDuration } from './output.js';
 import { column, formatFields, formatItems, numberColumn } from './table.js';
-import { sanitize } from './text.js';
 
 const formatName = ({ name }: GroupView): string => sanitize(name) || '(no group)';
 const formatOldest = ({ backlog, oldestDueAgeMs }: GroupView): string =>

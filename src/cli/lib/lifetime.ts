@@ -1,8 +1,8 @@
 import { isatty } from 'node:tty';
-import { type Clock, systemClock } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
-import { EXIT, formatErrorMessage, toExitCode } from './exit.js';
-import { printStderr, print, printJson } from './output.js';
+import { type Clock, systemClock } from '../../shared/clock.js';
+import { EXIT, formatErrorMessage, toExitCode } from '../../terminal/exit.js';
+import { print, printJson, printStderr } from '../../terminal/output.js';
 
 /** What ends a long-running process, and how it reports its state. */
 

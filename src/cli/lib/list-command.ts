@@ -1,5 +1,5 @@
 import { Command } from 'commander';
-import { type JsonFlag, printJson, printStderr, print } from './output.js';
+import { type JsonFlag, print, printJson, printStderr } from '../../terminal/output.js';
 
 type Action = Parameters<Command['action']>[0];
 

@@ -1,10 +1,10 @@
 import type { Client } from '../../client/client.js';
 import { type OwnedKind, qualify, toLocalName } from '../../model/application.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { UsageError } from './exit.js';
+import { UsageError } from '../../terminal/exit.js';
+import { printStderr } from '../../terminal/output.js';
 import { parseId } from './parse.js';
 import { column, formatItems } from './table.js';
-import { printStderr } from './output.js';
 
 /**
  * Returns the id that a name on the command line means: the name itself if it is an id, or else

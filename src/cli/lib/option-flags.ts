@@ -9,9 +9,9 @@ import {
   toWords,
 } from '../../model/options/option.js';
 import type { Patch } from '../../model/options/queue.js';
+import { UsageError } from '../../terminal/exit.js';
 import { RTMIN, signalName, signalNumber } from '../../worker/executors/signals.js';
 import { collect } from './command.js';
-import { UsageError } from './exit.js';
 import * as parse from './parse.js';
 
 /** The values of a command's flags, under the names that commander gives them. */

@@ -1,15 +1,15 @@
-import { type Endpoint, parseEndpoint } from '../../shared/endpoint.js';
+import { parseDurationMs } from '../../model/durations.js';
 import {
   DEVICE_ID_PATTERN,
   DEVICE_KIND_PATTERN,
   isId,
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
-import { parseDurationMs } from '../../model/durations.js';
-import { parseBytes } from '../../protocol/sizes.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { UsageError } from './exit.js';
 import { parsePayload } from '../../model/json-numbers.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { parseBytes } from '../../protocol/sizes.js';
+import { type Endpoint, parseEndpoint } from '../../shared/endpoint.js';
+import { UsageError } from '../../terminal/exit.js';
 
 /** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 

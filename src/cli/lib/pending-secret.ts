@@ -1,9 +1,9 @@
 import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { SECRET_LENGTH } from '../../protocol/token.js';
-import { systemRandom, randomString } from '../../shared/random.js';
-import { toErrorCode } from './exit.js';
-import { configDirectory } from './contexts.js';
+import { randomString, systemRandom } from '../../shared/random.js';
+import { configDirectory } from '../../terminal/contexts.js';
+import { toErrorCode } from '../../terminal/exit.js';
 
 /**
  * Calls `create` with the secret for a new token. The secret stays on disk while the outcome is

@@ -1,5 +1,11 @@
 import { systemClock, type Timer } from '../../shared/clock.js';
-import { terminalWidth, formatCount, formatDuration, isTerminal, colorize } from './output.js';
+import {
+  colorize,
+  formatCount,
+  formatDuration,
+  isTerminal,
+  terminalWidth,
+} from '../../terminal/output.js';
 
 /** When the progress first appears, and how often it is updated with and without a terminal. */
 const SILENT_MS = 1000;

@@ -1,7 +1,7 @@
+import { type Condition, countCondition } from '../../model/task-condition.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
-import { formatCount, formatDuration, formatTime } from './output.js';
+import { formatCount, formatDuration, formatTime } from '../../terminal/output.js';
 import { column, formatItems, type ItemColumn, numberColumn } from './table.js';
-import { countCondition, type Condition } from '../../model/task-condition.js';
 
 export const formatState = ({ paused, postponedUntil }: QueueView): string =>
   paused

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer';
 import { createInterface } from 'node:readline';
 import { MAX_SECRET_BYTES } from '../../model/secret.js';
-import { UsageError } from './exit.js';
+import { UsageError } from '../../terminal/exit.js';
 
 /** Reads a value from stdin or, on a terminal, from a prompt without echo. Throws UsageError. */
 export async function readSecret(name: string): Promise<string> {

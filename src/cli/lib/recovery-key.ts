@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { Option } from 'commander';
-import { UsageError } from './exit.js';
+import { UsageError } from '../../terminal/exit.js';
 
 /** The key comes from a file, because other users can see the arguments of a process. */
 export const recoveryKeyOption = (description: string): Option =>

@@ -1,5 +1,5 @@
 import { createRequire } from 'node:module';
-import { terminalWidth, colorize } from './output.js';
+import { colorize, terminalWidth } from '../../terminal/output.js';
 
 export interface Column {
   readonly title: string;

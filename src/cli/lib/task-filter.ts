@@ -1,19 +1,19 @@
 import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
-import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { isFingerprint } from '../../model/error-groups.js';
-import { UsageError } from './exit.js';
-import type { WallTime } from '../../model/time.js';
-import { formatTime } from './output.js';
-import { parseDurationFlag, parseId, omitUndefined, parseOptional, parsePair } from './parse.js';
-import { ProgressBar } from './progress.js';
 import { KIND_FILTERS, type KindFilter } from '../../model/kind.js';
 import {
-  type Condition,
   CONDITIONS,
+  type Condition,
   PENDING_FILTERS,
   type PendingFilter,
 } from '../../model/task-condition.js';
+import type { WallTime } from '../../model/time.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { UsageError } from '../../terminal/exit.js';
+import { formatTime } from '../../terminal/output.js';
+import { omitUndefined, parseDurationFlag, parseId, parseOptional, parsePair } from './parse.js';
+import { ProgressBar } from './progress.js';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
 export interface FilterFlags {

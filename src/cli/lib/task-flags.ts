@@ -1,11 +1,12 @@
 /** The flags that describe a task. Those of its options follow from their rows. */
 import type { Command } from 'commander';
+import { CONDITIONS } from '../../model/model.js';
 import type { Inputs } from '../../model/options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
 import { REQUEST_ROWS } from '../../model/options/task.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { UsageError } from '../../terminal/exit.js';
 import { collect } from './command.js';
-import { UsageError } from './exit.js';
 import {
   addFlags,
   type Flag,
@@ -14,7 +15,6 @@ import {
   parseFlags,
   rejectFlags,
 } from './option-flags.js';
-import { CONDITIONS } from '../../model/model.js';
 import { parseId, parseInteger, parseJson } from './parse.js';
 
 /** The values of the flags that describe a task. */

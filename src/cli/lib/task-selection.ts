@@ -2,26 +2,26 @@ import type { Command } from 'commander';
 import type { BulkFilter, BulkResult } from '../../client/bulk.js';
 import type { Client } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
+import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
 import {
-  type ClusterFlags,
-  createClusterCommand,
-  forEachId,
-  withClient,
-  CHANGES_STAY,
-  forEachConcurrently,
-} from './command.js';
-import { clusterNowMs } from './date.js';
-import { formatTaskTable } from './describe.js';
-import { EXIT, ExitError, formatError, UsageError } from './exit.js';
-import {
+  continueOnOutputError,
   formatCount,
   pluralize,
-  printStderr,
-  continueOnOutputError,
   print,
   printJson,
   printResult,
-} from './output.js';
+  printStderr,
+} from '../../terminal/output.js';
+import {
+  CHANGES_STAY,
+  type ClusterFlags,
+  createClusterCommand,
+  forEachConcurrently,
+  forEachId,
+  withClient,
+} from './command.js';
+import { clusterNowMs } from './date.js';
+import { formatTaskTable } from './describe.js';
 import { parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
 import { addFilterOptions, type FilterFlags, parseFilter, search } from './task-filter.js';

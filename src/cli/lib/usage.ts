@@ -4,7 +4,7 @@ import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
-import { formatCount, formatDuration } from './output.js';
+import { formatCount, formatDuration } from '../../terminal/output.js';
 import { numberColumn } from './table.js';
 
 type Figures = TaskUsage | ServiceUsage;

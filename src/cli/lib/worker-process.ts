@@ -6,9 +6,9 @@ import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { AgentWorker, InProcessWorker, WorkerSetup } from '../../agent/worker.js';
 import { systemClock, type Timer } from '../../shared/clock.js';
+import { type CliCode, toErrorCode, UsageError } from '../../terminal/exit.js';
 import { parseCloseOptions, type WorkerCloseOptions } from '../../worker/options.js';
 import { HANDLER_OOM_SCORE_OFFSET } from '../../worker/resources/cgroups.js';
-import { type CliCode, toErrorCode, UsageError } from './exit.js';
 import { STOP_EXTRA_MS } from './lifetime.js';
 
 type Request<Flags> =

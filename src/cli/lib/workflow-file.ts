@@ -1,5 +1,6 @@
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
-import { UsageError } from './exit.js';
+import { UsageError } from '../../terminal/exit.js';
+import type { DefinitionFile } from './config/definition-file.js';
 import { parseId } from './parse.js';
 import {
   commandDefaults,
@@ -9,7 +10,6 @@ import {
   taskDefaults,
   withCommandDefaults,
 } from './task-flags.js';
-import type { DefinitionFile } from './config/definition-file.js';
 
 export const isWorkflowFile = (path: string): boolean => /\.ya?ml$/i.test(path);
 

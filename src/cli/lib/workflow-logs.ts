@@ -1,10 +1,10 @@
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOffset, LogOptions } from '../../client/logs.js';
 import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
-import { formatError } from './exit.js';
+import { formatError } from '../../terminal/exit.js';
+import { formatCount } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import { formatLineTime, LogLines } from './log-lines.js';
-import { formatCount } from './output.js';
-import { sanitize } from './text.js';
 
 type LogSource = Pick<Client, 'logs'> & {
   readonly workflows: { listTasks(id: string): AsyncIterable<WorkflowTask> };

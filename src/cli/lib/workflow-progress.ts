@@ -1,6 +1,7 @@
 import type { Client } from '../../client/client.js';
 import type { WorkflowTask, WorkflowView } from '../../protocol/schemas/workflows.js';
-import { colorizeState, formatCount, formatDuration } from './output.js';
+import { colorizeState, formatCount, formatDuration } from '../../terminal/output.js';
+import { formatConditionNote } from './describe.js';
 import { ProgressBar } from './progress.js';
 import {
   createLinePrinter,
@@ -8,7 +9,6 @@ import {
   type WorkflowLogOptions,
   WorkflowLogs,
 } from './workflow-logs.js';
-import { formatConditionNote } from './describe.js';
 
 const POLL_MS = 500;
 /** Listing a large workflow keeps a manager busy, so it is listed less often. */

@@ -1,17 +1,17 @@
 import type { Alert } from '../../model/alert.js';
-import { QuorateError, fromProblem } from '../../protocol/errors.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { QueryOf, RequestInput, ResponseOf } from '../../protocol/http.js';
-import type { Verification } from '../../protocol/schemas/managers.js';
-import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
 import type {
   ClusterView,
   LeaderResponse,
   PausesResponse,
 } from '../../protocol/schemas/cluster.js';
+import type { Verification } from '../../protocol/schemas/managers.js';
+import type { Overview, Throughput } from '../../protocol/schemas/overview.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
-import { type VerifyOptions, verifyState } from '../verify.js';
 import type { Caller } from '../caller.js';
 import { retryThroughProxy } from '../retry.js';
+import { type VerifyOptions, verifyState } from '../verify.js';
 
 /** `client.cluster.get`: the status and settings of the cluster as a whole. */
 export class ClusterApi {

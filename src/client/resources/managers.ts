@@ -1,5 +1,5 @@
 import type { ResponseOf } from '../../protocol/http.js';
-import type { ManagerView, ManagersResponse } from '../../protocol/schemas/managers.js';
+import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 

@@ -1,7 +1,7 @@
-import type { GroupView, QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
-import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueryOf } from '../../protocol/http.js';
+import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
+import type { GroupView, QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
 import { type Caller, checkFinite } from '../caller.js';
 import type { List } from '../list.js';
 

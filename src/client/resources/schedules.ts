@@ -1,10 +1,10 @@
 import { RUN_ID_LENGTH } from '../../model/schedule.js';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schemas/schedules.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { randomString, systemRandom } from '../../shared/random.js';
+import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import type { AnyRun, ScheduleOf } from '../handler-types.js';
-import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 
 /** Throws or rejects if a worker would reject the input of the task. */

@@ -6,10 +6,10 @@ import type {
   ServiceView,
 } from '../../protocol/schemas/services.js';
 import { randomString } from '../../shared/random.js';
-import { type RolloutOptions, waitForRollout } from '../services.js';
 import { type Caller, checkFinite } from '../caller.js';
 import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
 import type { List } from '../list.js';
+import { type RolloutOptions, waitForRollout } from '../services.js';
 
 /** `client.services`: programs and containers that are kept running. */
 export class ServicesApi {

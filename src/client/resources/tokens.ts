@@ -1,8 +1,8 @@
-import type { CreateTokenBody, CreatedToken, TokenView } from '../../protocol/schemas/access.js';
+import { fromProblem } from '../../protocol/errors.js';
 import type { ResponseOf } from '../../protocol/http.js';
+import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/schemas/access.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
-import { fromProblem } from '../../protocol/errors.js';
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 

@@ -1,7 +1,7 @@
-import { checkOptions } from '../check-options.js';
 import { fromProblem } from '../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
+import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
 
 /** `client.volumes`: named directories whose data outlives a task. */

@@ -6,10 +6,10 @@ import type {
   WorkflowTask,
   WorkflowView,
 } from '../../protocol/schemas/workflows.js';
-import type { AnyRun, WorkflowOf } from '../handler-types.js';
-import type { GetTaskOptions } from '../wait.js';
 import type { Caller } from '../caller.js';
+import type { AnyRun, WorkflowOf } from '../handler-types.js';
 import type { List } from '../list.js';
+import type { GetTaskOptions } from '../wait.js';
 
 export type AnyWorkflow = WorkflowOf<AnyRun> & { readonly id?: string };
 export type SendWorkflow = (workflow: AnyWorkflow) => Promise<SubmittedWorkflow>;

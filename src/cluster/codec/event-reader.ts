@@ -1,24 +1,24 @@
+import {
+  type Event,
+  type EventPosition,
+  formatWorkerActor,
+  TASK_STATE_CODES,
+} from '../../model/event.js';
+import { revision } from '../../model/ids.js';
+import type { ClusterTime } from '../../model/time.js';
 import { asBuffer, CodecError } from './bytes.js';
 import {
   ACTOR,
   EVENTS_VERSION,
-  TASK_BY_ORDINAL,
-  TASK_BY_ID,
   OTHER,
   OTHER_ON_NODE,
   POSITION,
   QUEUE_SEPARATOR,
   SUBMITTED,
+  TASK_BY_ID,
+  TASK_BY_ORDINAL,
   WORKER_OF_NODE,
 } from './event-writer.js';
-import type { ClusterTime } from '../../model/time.js';
-import {
-  type Event,
-  type EventPosition,
-  TASK_STATE_CODES,
-  formatWorkerActor,
-} from '../../model/event.js';
-import { revision } from '../../model/ids.js';
 
 const STATES = new Map(Object.entries(TASK_STATE_CODES).map(([state, code]) => [code, state]));
 

@@ -1,6 +1,6 @@
 import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
-import type { ClusterTime } from '../../model/time.js';
 import type { TaskState } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 
 /*
  * A pack of events is a version byte, the position at which the pack before it ended (revision,

@@ -1,6 +1,6 @@
-import { CodecError } from './bytes.js';
-import { validateJson, sameJson } from './json.js';
 import type { Json } from '../../model/model.js';
+import { CodecError } from './bytes.js';
+import { sameJson, validateJson } from './json.js';
 
 /** Compares, writes and reads all fields of a table in model/model.ts. */
 

@@ -1,5 +1,5 @@
-import type { Json, StoredRun } from '../../model/model.js';
 import { RawNumber } from '../../model/json-numbers.js';
+import type { Json, StoredRun } from '../../model/model.js';
 import { EMPTY_MAP, sortedKeys } from '../../model/options/types.js';
 
 /**

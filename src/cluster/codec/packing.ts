@@ -1,25 +1,25 @@
-import { asBuffer, CodecError } from './bytes.js';
-import { pickFields, type PackedFields, packFields, sameFields } from './fields.js';
 import type { TaskId } from '../../model/ids.js';
 import {
   type AttemptOutcome,
   type AttemptResult,
   CONTAINER_OPTIONS,
   type ContainerOptions,
+  type FullSpec,
+  NO_INPUT,
   NO_RESULT,
+  OWN_OPTIONS,
   PROGRAM_OPTIONS,
   type ProgramOptions,
-  type StoredRun,
-  NO_INPUT,
-  OWN_OPTIONS,
   SHARED_OPTIONS,
+  type StoredRun,
   type TaskState,
   WORKFLOW_RUN,
-  type FullSpec,
 } from '../../model/model.js';
-import { createSpec, withOptions } from '../../model/spec.js';
-import { formatValue, parseValue } from './payload.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
+import { createSpec, withOptions } from '../../model/spec.js';
+import { asBuffer, CodecError } from './bytes.js';
+import { type PackedFields, packFields, pickFields, sameFields } from './fields.js';
+import { formatValue, parseValue } from './payload.js';
 
 /**
  * The encoding of specs and results, which batches and records share: JSON values in a fixed order

@@ -1,26 +1,26 @@
 import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { ClockSegment } from '../../model/dates.js';
+import type { EventPosition } from '../../model/event.js';
+import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
+import type { TaskKind } from '../../model/kind.js';
+import {
+  type FinishedState,
+  type FullTask,
+  TASKS_PER_UNFINISHED_PACK,
+  type TaskState,
+} from '../../model/model.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { ClusterVersion } from '../../model/versions.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
+import { sameJson } from './json.js';
 import {
   idsInUntouchedPack,
   isUntouchedPack,
   tasksInUntouchedPack,
   untouchedPackText,
 } from './submitted-pack.js';
-import type { EventPosition } from '../../model/event.js';
-import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
-import type { ClusterTime } from '../../model/time.js';
-import { sameJson } from './json.js';
-import {
-  TASKS_PER_UNFINISHED_PACK,
-  type TaskState,
-  type FinishedState,
-  type FullTask,
-} from '../../model/model.js';
-import type { ClusterVersion } from '../../model/versions.js';
 import { decodeTask, encodeTask } from './task-record.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
-import type { TaskKind } from '../../model/kind.js';
 
 /**
  * Once released, the format changes only with a cluster version (model/versions.ts). A record of

@@ -1,6 +1,7 @@
-import { CodecError, parseVersioned } from './bytes.js';
 import type { Revision, TaskId } from '../../model/ids.js';
 import type { FullTask } from '../../model/model.js';
+import { createTask } from '../../model/spec.js';
+import { CodecError, parseVersioned } from './bytes.js';
 import {
   isPrintableAscii,
   jsonWithTexts,
@@ -8,10 +9,9 @@ import {
   packRun,
   readSimilarSpecs,
   sameHandlerAndOptions,
-  tabbedInput,
   TabbedTexts,
+  tabbedInput,
 } from './packing.js';
-import { createTask } from '../../model/spec.js';
 import { isUntouched } from './task-record.js';
 
 /*

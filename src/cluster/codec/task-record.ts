@@ -1,26 +1,26 @@
-import { asBuffer, CodecError } from './bytes.js';
 import type { Epoch, NodeId, Revision } from '../../model/ids.js';
-import { hasDefaults, pickFields, type PackedFields, packFields } from './fields.js';
 import {
   type Attempt,
-  NEW_ATTEMPT,
-  NEW_STATUS,
   type FullSpec,
   type FullTask,
+  NEW_ATTEMPT,
+  NEW_STATUS,
 } from '../../model/model.js';
+import { createTask } from '../../model/spec.js';
+import type { ClusterTime } from '../../model/time.js';
+import { asBuffer, CodecError } from './bytes.js';
+import { hasDefaults, type PackedFields, packFields, pickFields } from './fields.js';
 import {
   jsonWithTexts,
   packOptions,
   packResult,
   packRun,
-  unpackResult,
   SPEC_WIDTH,
-  unpackSpec,
   TAB,
   tabbedInput,
+  unpackResult,
+  unpackSpec,
 } from './packing.js';
-import { createTask } from '../../model/spec.js';
-import type { ClusterTime } from '../../model/time.js';
 
 /** The encodings of a task: as submitted, succeeded at the first attempt, or any other. */
 const UNTOUCHED = 0;

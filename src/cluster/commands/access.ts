@@ -1,13 +1,13 @@
 import {
   type JoinToken,
-  type Token,
   type Login,
   MAX_LOGINS_PER_TOKEN,
   MAX_TOKENS,
+  type Token,
 } from '../../model/access.js';
-import type { Outcome, CommandOf } from '../../model/command.js';
-import type { WallTime } from '../../model/time.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
 import { toWallTime } from '../../model/dates.js';
+import type { WallTime } from '../../model/time.js';
 import type { ApplyContext } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 

@@ -1,17 +1,17 @@
-import { releaseStatuses } from '../state/change-task.js';
-import { correctTasks } from './clock.js';
-import { failOverdueTasks } from './deadlines.js';
-import type { CommandBatch, Command, Outcome } from '../../model/command.js';
+import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { Revision } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
-import { advanceNodes } from './nodes.js';
+import { releaseStatuses } from '../state/change-task.js';
+import { deleteDroppedHistories } from '../state/history/records.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { settleQueues } from '../state/queues/queue-table.js';
-import type { ApplyResult, ClusterState, RecordLookup, ApplyContext } from '../state/state.js';
-import { advanceGraph } from './workflows.js';
-import { getRule, checkPermission } from './table.js';
+import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../state/state.js';
+import { correctTasks } from './clock.js';
+import { failOverdueTasks } from './deadlines.js';
 import { endDueWaits } from './history/waits.js';
-import { deleteDroppedHistories } from '../state/history/records.js';
+import { advanceNodes } from './nodes.js';
+import { checkPermission, getRule } from './table.js';
+import { advanceGraph } from './workflows.js';
 
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 

@@ -1,4 +1,4 @@
-import type { Outcome, CommandOf } from '../../model/command.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
 import { getCorrectedMs, lastClockSegment, type Sweep } from '../../model/dates.js';
 import { changeOptions } from '../state/change-task.js';
 import { getCorrection } from '../state/corrections.js';

@@ -1,26 +1,26 @@
+import { pickHints, type RetryHints } from '../../model/attempts.js';
+import type { AssignedPair, Command, CommandBatch, ReportItem } from '../../model/command.js';
+import type { HistoryWrite } from '../../model/history.js';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
+import type { Progress, TaskTemplate } from '../../model/model.js';
+import type { Payload } from '../../model/payload.js';
 import type { InstanceStatus } from '../../model/service.js';
 import { asBuffer, CodecError, encodeVersioned, parseVersioned } from '../codec/bytes.js';
-import { pickHints, type RetryHints } from '../../model/attempts.js';
-import type { AssignedPair, CommandBatch, Command, ReportItem } from '../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { assertJson } from '../codec/fields.js';
 import {
   jsonWithTexts,
   packOptions,
   packResult,
   packRun,
-  unpackResult,
-  unpackSpec,
   stateFromLetter,
   stateLetter,
-  tabbedInput,
   TabbedTexts,
+  tabbedInput,
+  unpackResult,
+  unpackSpec,
 } from '../codec/packing.js';
-import { isCommandType } from './table.js';
 import { toBytes } from '../codec/payload.js';
-import type { Payload } from '../../model/payload.js';
-import type { Progress, TaskTemplate } from '../../model/model.js';
-import type { HistoryWrite } from '../../model/history.js';
+import { isCommandType } from './table.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;

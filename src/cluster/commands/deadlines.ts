@@ -1,10 +1,10 @@
-import { changeLinks } from '../state/change-task.js';
-import { nextDeadline } from '../state/deadlines.js';
-import type { ApplyContext } from '../state/state.js';
 import type { Deadline } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import { isMet, needsSuccess } from '../../model/workflow.js';
+import { changeLinks } from '../state/change-task.js';
+import { nextDeadline } from '../state/deadlines.js';
+import type { ApplyContext } from '../state/state.js';
 import { doBoundedWork } from './bounded-work.js';
 import { beginUndo, finishTask, lastAttempt, mayUndo, requestStop, withReason } from './tasks.js';
 

@@ -1,4 +1,3 @@
-import { getVolumeClaims } from '../queries/applications.js';
 import { inScope } from '../../model/scope.js';
 import {
   FOREIGN_ID,
@@ -8,6 +7,7 @@ import {
   type Volume,
   type VolumeRef,
 } from '../../model/volume.js';
+import { getVolumeClaims } from '../queries/applications.js';
 import { markNode } from '../state/dirty-set.js';
 import { nodeBytes } from '../state/sizes.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';

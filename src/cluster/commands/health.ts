@@ -33,6 +33,7 @@
 
 import { isJob } from '../../model/kind.js';
 import type { FailureRate } from '../../model/model.js';
+import { hasRule } from '../../model/versions.js';
 import {
   avoidsNode,
   hasBetterNode,
@@ -63,7 +64,6 @@ import {
 import { FAILURE_RATE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
-import { hasRule } from '../../model/versions.js';
 
 /** A rate covers about this many starts, and two more for each attempt that the node runs. */
 const WINDOW_STARTS = 24;

@@ -2,12 +2,12 @@ import type { NodeId } from '../../model/ids.js';
 import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../model/local-images.js';
 import type { Task } from '../../model/model.js';
 import {
+  findSingleWriterMount,
   getVersion,
   type Instance,
   type InstanceFailure,
   type InstanceStatus,
   isRollingOut,
-  findSingleWriterMount,
   type Preflight,
   type Service,
 } from '../../model/service.js';

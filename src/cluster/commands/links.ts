@@ -1,9 +1,13 @@
 import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
-import type { TaskLinks, TaskTemplate, WorkflowSpec, FullSpec } from '../../model/model.js';
+import { isJob } from '../../model/kind.js';
+import type { FullSpec, TaskLinks, TaskTemplate, WorkflowSpec } from '../../model/model.js';
+import { NO_INPUT, OWN_OPTIONS, SHARED_OPTIONS } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { canSee } from '../../model/scope.js';
+import { getStateLimit } from '../../model/settings.js';
+import { withOptions } from '../../model/spec.js';
 import {
   conditionOf,
   dependencyId,
@@ -15,23 +19,19 @@ import {
   workflowSize,
 } from '../../model/workflow.js';
 import { nonDefaultFields } from '../codec/fields.js';
-import { NO_INPUT, OWN_OPTIONS, SHARED_OPTIONS } from '../../model/model.js';
-import { withOptions } from '../../model/spec.js';
+import { toTemplateInput } from '../codec/payload.js';
 import { findCachedSlot, findSlot } from '../state/finished.js';
 import { checkQueueSpace } from '../state/queues/queue-table.js';
 import {
   elementBytes,
   expandedPayloadBytes,
+  expandedTextBytes,
   optionsText,
   specBytes,
-  expandedTextBytes,
 } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { type CheckContext, checkQueueShare, checkTaskSpace, mayOverdraw } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
-import { isJob } from '../../model/kind.js';
-import { toTemplateInput } from '../codec/payload.js';
-import { getStateLimit } from '../../model/settings.js';
 
 export const toTemplate = (spec: FullSpec): TaskTemplate => ({
   id: spec.id,

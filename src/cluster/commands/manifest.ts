@@ -1,4 +1,3 @@
-import { setApplicationNode } from './application-node.js';
 import type { OwnedKind } from '../../model/application.js';
 import type { CommandOf, ManifestPart, Outcome, Rejection } from '../../model/command.js';
 import { getVersion, type Service } from '../../model/service.js';
@@ -8,6 +7,7 @@ import { isSame } from '../queries/services.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import type { CheckContext } from '../state/usage.js';
+import { setApplicationNode } from './application-node.js';
 import { putVolume } from './declared-volumes.js';
 import { checkQueueSettings, resolveSettings, storeQueue } from './queues.js';
 import { linkVersions } from './rollouts.js';
@@ -17,8 +17,8 @@ import {
   removeSchedule,
   storeSchedule,
 } from './schedules.js';
-import { changeService, checkService, isServiceStored, storeService } from './services.js';
 import { checkSecrets, storeLogins } from './secrets.js';
+import { changeService, checkService, isServiceStored, storeService } from './services.js';
 
 type Manifest = CommandOf<'applyManifest'>;
 type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;

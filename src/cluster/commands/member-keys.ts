@@ -1,16 +1,16 @@
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, Task, Unique } from '../../model/model.js';
 import { getEnding, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
+import { recordBytes } from '../codec/payload.js';
+import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
 import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
-import { recordBytes } from '../codec/payload.js';
 import { copyResult } from '../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
 import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './members.js';
 import { finishTask, setKeyClaim, stopWorkflow } from './tasks.js';
-import { checkRival, findRival, replace, replaceRival, type Rival } from './unique-keys.js';
-import { listOpenChildren } from '../queries/history.js';
+import { checkRival, findRival, type Rival, replace, replaceRival } from './unique-keys.js';
 
 /* A member of a workflow looks at its unique key when its dependencies are met. */
 

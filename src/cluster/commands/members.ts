@@ -2,8 +2,8 @@ import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import {
   ENDING_CODES,
   type ForcedEnding,
-  type Stop,
   STOP_LEVELS,
+  type Stop,
   type Tally,
 } from '../../model/workflow.js';
 import { changeLinks } from '../state/change-task.js';

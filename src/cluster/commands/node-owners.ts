@@ -1,14 +1,14 @@
-import type { ClusterState, ApplyContext } from '../state/state.js';
 import {
   type JoinToken,
   MAX_NODE_OWNERS,
   type NodeOwner,
-  type WorkerCredential,
   type Token,
+  type WorkerCredential,
 } from '../../model/access.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 import { hasRule } from '../../model/versions.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 
 /** Who may use the name of a node: docs/decisions/security.md. */
 

@@ -1,8 +1,8 @@
-import { ALL_SERVICES, ALL_TASKS } from '../state/queues/paused.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
-import { holdGroup } from '../state/queues/groups.js';
-import { markQueue } from '../state/queues/queue-table.js';
 import type { CommandOf, Outcome } from '../../model/command.js';
+import { holdGroup } from '../state/queues/groups.js';
+import { ALL_SERVICES, ALL_TASKS } from '../state/queues/paused.js';
+import { markQueue } from '../state/queues/queue-table.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;

@@ -1,12 +1,12 @@
 import type { Command, CommandOf, Rejection, Subject } from '../../model/command.js';
 import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import { canSee, inScope } from '../../model/scope.js';
-import { findTask } from '../queries/views.js';
 import { checkRestrictions } from '../../model/permissions.js';
-import type { Reader } from '../queries/workflows.js';
+import { canSee, inScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { checkApplication } from '../queries/applications.js';
+import { findTask } from '../queries/views.js';
+import type { Reader } from '../queries/workflows.js';
 
 /*
  * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns

@@ -1,19 +1,23 @@
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
+import { EVENT_KINDS, isJob } from '../../model/kind.js';
 import {
+  type FullSpec,
+  type FullTask,
   NEW_STATUS,
   NO_INPUT,
   TASK_OPTIONS,
-  type TaskLinks,
-  type FullSpec,
-  type FullTask,
   type Task,
+  type TaskLinks,
 } from '../../model/model.js';
-import type { ClusterTime } from '../../model/time.js';
 import { createTask, withOptions } from '../../model/spec.js';
+import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { isComplete, workflowOf } from '../../model/workflow.js';
 import { sortedStrings } from '../codec/json.js';
 import { holdsTask } from '../codec/records.js';
+import type { Reader } from '../queries/workflows.js';
+import { getEventQueues } from '../state/event-recorder.js';
 import {
   findCachedSlot,
   findRemains,
@@ -24,12 +28,8 @@ import {
 } from '../state/finished.js';
 import { hashString } from '../state/id-hash.js';
 import { deletePayload, payloadsOf } from '../state/payloads.js';
-import { getEventQueues } from '../state/event-recorder.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
-import { EVENT_KINDS, isJob } from '../../model/kind.js';
-import type { Reader } from '../queries/workflows.js';
 import { isKeptByHalt, removeHalt } from '../state/queues/halts.js';
-import { hasRule } from '../../model/versions.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 
 const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */

@@ -1,4 +1,4 @@
-import { type Json, TASK_OPTIONS, type FullSpec } from '../../model/model.js';
+import { type FullSpec, type Json, TASK_OPTIONS } from '../../model/model.js';
 import {
   DEFAULTABLE_OPTIONS,
   type DefaultableOption,

@@ -1,19 +1,21 @@
-import { fromTemplate } from '../../model/workflow.js';
 import type { Command, Outcome } from '../../model/command.js';
 import { groupSeqOf, type Task } from '../../model/model.js';
-import { isHeld } from '../state/graph.js';
 import { MAX_GROUP_LIMITS } from '../../model/options/queue.js';
 import {
   getGroupLimits,
   NO_LIMITS,
   QUEUE_SETTINGS,
-  schedulingQueueOf,
   type QueueSettings,
+  schedulingQueueOf,
 } from '../../model/queue.js';
+import { convertBucket, isQuota } from '../../model/rate.js';
+import { fromTemplate } from '../../model/workflow.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
+import { isHeld } from '../state/graph.js';
 import { dequeue, enqueue } from '../state/queue.js';
 import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../state/queues/groups.js';
+import { removeHalt } from '../state/queues/halts.js';
 import {
   checkQueueCount,
   getCountedSince,
@@ -21,11 +23,9 @@ import {
   getQueueSettings,
   markQueue,
 } from '../state/queues/queue-table.js';
-import { convertBucket, isQuota } from '../../model/rate.js';
 import { groupLimitsBytes, QUEUE_BYTES } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { type CheckContext, checkSpace } from '../state/usage.js';
-import { removeHalt } from '../state/queues/halts.js';
 
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 

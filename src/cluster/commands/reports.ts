@@ -1,18 +1,9 @@
-import type { VolumeRef } from '../../model/volume.js';
-import { applyGenerations } from './declared-volumes.js';
-import { isJob } from '../../model/kind.js';
-import { onInstanceReleased, reportInstance } from './instances.js';
-import { changeTask } from '../state/change-task.js';
-import { hasUntriedNode, variantOf } from '../queries/avoid.js';
-import { sameJson } from '../codec/json.js';
-import { withStatus } from '../../model/spec.js';
 import {
   getOpenPreemption,
   getStopCause,
   isAtMostOnce,
   MAX_RETAINED_ATTEMPTS,
 } from '../../model/attempts.js';
-import { recordFailure, recordSuccess } from './health.js';
 import type {
   Outcome,
   ReportDecision,
@@ -20,10 +11,9 @@ import type {
   ReportVerdict,
   WriteReceipt,
 } from '../../model/command.js';
-import { findFinished } from '../state/finished.js';
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
-import { ENDING_CODES } from '../../model/workflow.js';
+import { isJob } from '../../model/kind.js';
 import type {
   AttemptOutcome,
   AttemptResult,
@@ -31,7 +21,20 @@ import type {
   Task,
   TaskStatus,
 } from '../../model/model.js';
-import type { NodeEntry, TaskEntry, ApplyContext } from '../state/state.js';
+import { withStatus } from '../../model/spec.js';
+import type { VolumeRef } from '../../model/volume.js';
+import { ENDING_CODES } from '../../model/workflow.js';
+import { sameJson } from '../codec/json.js';
+import { hasUntriedNode, variantOf } from '../queries/avoid.js';
+import { changeTask } from '../state/change-task.js';
+import { findFinished } from '../state/finished.js';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
+import { applyGenerations } from './declared-volumes.js';
+import { recordFailure, recordSuccess } from './health.js';
+import { resume, suspend, writeHistory } from './history/write.js';
+import { onInstanceReleased, reportInstance } from './instances.js';
+import { PREEMPTED } from './preemption.js';
+import { retryChildren } from './retry.js';
 import {
   abandonAttempt,
   applyDelay,
@@ -41,9 +44,6 @@ import {
   markStuck,
   withLastAttempt,
 } from './tasks.js';
-import { resume, suspend, writeHistory } from './history/write.js';
-import { retryChildren } from './retry.js';
-import { PREEMPTED } from './preemption.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 

@@ -1,16 +1,5 @@
-import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
-import { withCorrection } from '../state/corrections.js';
-import { withOptions, withStatus } from '../../model/spec.js';
-import { isOverdue, nextDeadline } from '../state/deadlines.js';
-import { findFinished, findRemains } from '../state/finished.js';
-import { dequeue } from '../state/queue.js';
-import type { WorkflowEntry } from '../state/graph.js';
-import type { ClusterState, TaskEntry, ApplyContext } from '../state/state.js';
 import type { Deadline, Outcome } from '../../model/command.js';
 import { scheduleId, type TaskId } from '../../model/ids.js';
-import { isRunOf } from '../../model/schedule.js';
-import { type Halt, queueOf } from '../../model/queue.js';
-import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
 import {
   type LinkState,
   RECORD_LOST,
@@ -18,14 +7,9 @@ import {
   type TaskSpec,
   type WorkflowSpec,
 } from '../../model/model.js';
-import { findAwaited } from '../queries/waits.js';
-import { recheckJoins } from './member-keys.js';
-import { EDGES_PER_WORK_UNIT, getSearchCost } from './members.js';
-import { addTask, cancelChildren, requeue } from './tasks.js';
-import { diskBytes, taskBytes, droppableBytes } from '../state/sizes.js';
-import { scopedKey } from '../state/unique-keys.js';
-import { checkTaskSpace } from '../state/usage.js';
-import { markRetried } from './purge.js';
+import { type Halt, queueOf } from '../../model/queue.js';
+import { isRunOf } from '../../model/schedule.js';
+import { withOptions, withStatus } from '../../model/spec.js';
 import {
   dependencyId,
   getEnding,
@@ -34,20 +18,36 @@ import {
   memberId,
   NO_LINK_STATE,
   RETRY_GRACE_MS,
+  type WorkflowRetry,
   withLinkState,
   workflowOf,
-  type WorkflowRetry,
   workflowSize,
 } from '../../model/workflow.js';
 import { findChildren, listOpenChildren } from '../queries/history.js';
 import { findTask } from '../queries/views.js';
+import { findAwaited } from '../queries/waits.js';
+import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
+import { withCorrection } from '../state/corrections.js';
+import { isOverdue, nextDeadline } from '../state/deadlines.js';
+import { findFinished, findRemains } from '../state/finished.js';
+import type { WorkflowEntry } from '../state/graph.js';
 import { changeHeader } from '../state/history/records.js';
+import { dequeue } from '../state/queue.js';
+import { findOldPlace } from '../state/queues/groups.js';
+import { removeHalt } from '../state/queues/halts.js';
+import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
+import { diskBytes, droppableBytes, taskBytes } from '../state/sizes.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+import { readTexts } from '../state/texts.js';
+import { scopedKey } from '../state/unique-keys.js';
+import { checkTaskSpace } from '../state/usage.js';
+import { findOwnHalt, waitsForRetry } from './halts.js';
 import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.js';
 import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
-import { removeHalt } from '../state/queues/halts.js';
-import { findOldPlace } from '../state/queues/groups.js';
-import { findOwnHalt, waitsForRetry } from './halts.js';
-import { readTexts } from '../state/texts.js';
+import { recheckJoins } from './member-keys.js';
+import { EDGES_PER_WORK_UNIT, getSearchCost } from './members.js';
+import { markRetried } from './purge.js';
+import { addTask, cancelChildren, requeue } from './tasks.js';
 
 /** A retry writes a pack of finished tasks again. */
 const WORK_PER_RETRY = 4;

@@ -34,12 +34,10 @@
  * Reasons: docs/decisions/services.md#five-rules.
  */
 
-import { updateKeptRoom } from '../state/kept-room.js';
-import { findPlaces } from '../queries/places.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import {
-  getMaxReplicas,
   findFallback,
+  getMaxReplicas,
   getVersion,
   isBoundToData,
   type Rollout,
@@ -47,6 +45,10 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
+import { followReferences } from '../queries/addresses.js';
+import { findPlaces } from '../queries/places.js';
+import { withRouteClaims } from '../queries/routes.js';
 import {
   hasWorked,
   isExempt,
@@ -55,9 +57,7 @@ import {
   observeAll,
   runsTheSame,
 } from '../queries/services.js';
-import { followReferences } from '../queries/addresses.js';
-import { withRouteClaims } from '../queries/routes.js';
-import { hasRule } from '../../model/versions.js';
+import { updateKeptRoom } from '../state/kept-room.js';
 import type { ApplyContext } from '../state/state.js';
 
 /** Stores a change of a service, with an event if its rollout has changed or a user asked. */

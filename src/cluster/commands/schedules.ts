@@ -1,35 +1,35 @@
-import { withOptions } from '../../model/spec.js';
-import { sameJson } from '../codec/json.js';
-import type { ClusterState, ApplyContext } from '../state/state.js';
-import type { Outcome, CommandOf } from '../../model/command.js';
-import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../model/attempts.js';
-import { type Task, type FullSpec, TASK_OPTIONS, type TaskSpec } from '../../model/model.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
+import { toClusterTime, toWallTime } from '../../model/dates.js';
+import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
+import { type FullSpec, TASK_OPTIONS, type Task, type TaskSpec } from '../../model/model.js';
 import {
+  completeSchedule,
   getWaitingRun,
   isBacklog,
   isRunOf,
   MAX_CATCH_UP_RUNS,
-  type SkipReason,
-  toTriggerTime,
   NEW_SCHEDULE,
   type Schedule,
   type ScheduledRun,
   type ScheduleSpec,
-  completeSchedule,
+  type SkipReason,
+  toTriggerTime,
   usesClusterTime,
 } from '../../model/schedule.js';
+import { withOptions } from '../../model/spec.js';
+import { sameJson } from '../codec/json.js';
+import { getEventQueues } from '../state/event-recorder.js';
+import { findFinished } from '../state/finished.js';
+import { appendOutcome } from '../state/schedules.js';
+import { scheduleBytes } from '../state/sizes.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
+import { scopedKey } from '../state/unique-keys.js';
+import { type CheckContext, checkRunSpace, checkSpace } from '../state/usage.js';
 import { checkScheduledDependencies } from './links.js';
 import { sameInput, sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { cancel } from './tasks.js';
-import { findFinished } from '../state/finished.js';
-import { scopedKey } from '../state/unique-keys.js';
-import { toWallTime, toClusterTime } from '../../model/dates.js';
-import { appendOutcome } from '../state/schedules.js';
-import { scheduleBytes } from '../state/sizes.js';
-import { type CheckContext, checkRunSpace, checkSpace } from '../state/usage.js';
-import { getEventQueues } from '../state/event-recorder.js';
 
 type Upsert = CommandOf<'upsertSchedule'>;
 

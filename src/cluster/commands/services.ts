@@ -1,24 +1,27 @@
-import { findApplicationMove } from '../queries/application-node.js';
-import { setApplicationNode } from './application-node.js';
-import { getStateLimit } from '../../model/settings.js';
-import type { Outcome, CommandOf } from '../../model/command.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
+import { listSecretIds } from '../../model/secret.js';
 import {
   asRunning,
-  getMaxReplicas,
   getDataNodeIds,
+  getMaxReplicas,
   getVersion,
   type InstancePlacement,
   MAX_SERVICES,
   type Service,
-  type ServiceSettings,
   type ServiceChange,
+  type ServiceSettings,
   type ServiceVersion,
   stopsFirst,
   toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
+import { getStateLimit } from '../../model/settings.js';
 import { volumesOf } from '../../model/volume.js';
+import { findUnresolved } from '../queries/addresses.js';
+import { findApplicationMove } from '../queries/application-node.js';
+import { findBeforeRollout, findGateAction, hasFailedAtGate } from '../queries/rollout-gates.js';
+import { getServingPins, isUpToDate, pinSecrets } from '../queries/secrets.js';
 import {
   findRollbackTarget,
   hasWorked,
@@ -27,8 +30,6 @@ import {
   observeAll,
   runsTheSame,
 } from '../queries/services.js';
-import { findBeforeRollout, findGateAction, hasFailedAtGate } from '../queries/rollout-gates.js';
-import { findUnresolved } from '../queries/addresses.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished, findSlot } from '../state/finished.js';
 import { canPlace } from '../state/fit.js';
@@ -36,6 +37,7 @@ import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { type CheckContext, checkSpace, hasRoomForInstance, mayOverdraw } from '../state/usage.js';
+import { setApplicationNode } from './application-node.js';
 import { MAX_FAILURES } from './instances.js';
 import { updatePreflights } from './preflights.js';
 import { deleteTask } from './purge.js';
@@ -50,10 +52,8 @@ import {
   switchVersion,
   withAwaitedTask,
 } from './rollouts.js';
-import { abandonAttempt, addTask, cancel } from './tasks.js';
-import { listSecretIds } from '../../model/secret.js';
-import { getServingPins, pinSecrets, isUpToDate } from '../queries/secrets.js';
 import { checkSecrets, dropUnusedValues } from './secrets.js';
+import { abandonAttempt, addTask, cancel } from './tasks.js';
 
 type Upsert = CommandOf<'upsertService'>;
 
@@ -75,20 +75,27 @@ const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
     `version ${number} has not passed its dependsOn and beforeRollout: apply it instead`,
   );
 
-const pickSettings = (service: ServiceSettings): ServiceSettings => {
-  const { id, queue, replicas, spreadBy, update, route, dependsOn = [], application } = service;
-  return {
-    id,
-    queue,
-    replicas,
-    spreadBy,
-    update,
+/**
+ * Returns the settings as a service's record stores them. If a field is added to `ServiceSettings`,
+ * this function will not compile until it handles that field.
+ *
+ * Managers of the previous release apply the same command, and must write the same record. So keep
+ * the order of the fields, and leave a new field out while it is not set, as with `application`.
+ */
+function pickSettings(service: ServiceSettings): ServiceSettings {
+  const { application, ...alwaysStored } = {
+    id: service.id,
+    queue: service.queue,
+    replicas: service.replicas,
+    spreadBy: service.spreadBy,
+    update: service.update,
     updateGroup: service.updateGroup ?? null,
-    route,
-    dependsOn,
-    ...(application && { application }),
-  };
-};
+    route: service.route,
+    dependsOn: service.dependsOn ?? [],
+    application: service.application,
+  } satisfies Record<keyof ServiceSettings, unknown>;
+  return { ...alwaysStored, ...(application && { application }) };
+}
 
 /** The digest with which a version starts again. */
 const getKeptDigest = ({ template: { task }, imageDigest }: ServiceVersion): string | null =>

@@ -1,30 +1,30 @@
 import type { TaskId } from '../../model/ids.js';
-import { toStoredValue } from '../codec/payload.js';
-import type { SerializedValue, StoredValue } from '../../model/payload.js';
-import { nonDefaultFields, sameFields } from '../codec/fields.js';
-import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
-import { defaultQueue } from '../../model/queue.js';
-import { getExplicitMask } from './queue-defaults.js';
-import { sameJson } from '../codec/json.js';
+import { stringifyJson } from '../../model/json-numbers.js';
 import {
-  NO_INPUT,
-  type StoredOptions,
   CONTAINER_OPTIONS,
+  type FullSpec,
+  type Json,
+  NO_INPUT,
   PROGRAM_OPTIONS,
   type ProgramOptions,
+  type StoredOptions,
   type StoredRun,
   TASK_OPTIONS,
   type TaskLinks,
   type TaskSpecOptions,
-  type Json,
-  type FullSpec,
 } from '../../model/model.js';
-import { stringifyJson } from '../../model/json-numbers.js';
-import { readPayload } from '../state/payloads.js';
-import type { ApplyContext } from '../state/state.js';
 import { type Inputs, storeOptions, type TimeParser } from '../../model/options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../model/options/run.js';
 import { REQUEST_ROWS } from '../../model/options/task.js';
+import type { SerializedValue, StoredValue } from '../../model/payload.js';
+import { defaultQueue } from '../../model/queue.js';
+import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
+import { nonDefaultFields, sameFields } from '../codec/fields.js';
+import { sameJson } from '../codec/json.js';
+import { toStoredValue } from '../codec/payload.js';
+import { readPayload } from '../state/payloads.js';
+import type { ApplyContext } from '../state/state.js';
+import { getExplicitMask } from './queue-defaults.js';
 
 /** The same shape as TaskRequest in src/protocol, which this folder may not import. */
 export interface SpecRequest extends Inputs<typeof REQUEST_ROWS> {

@@ -1,6 +1,12 @@
+import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../model/command.js';
+import { ANONYMOUS_ACTOR } from '../../model/event.js';
+import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
+import { epoch, session } from '../../model/ids.js';
+import { toSecretId } from '../../model/secret.js';
+import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { checkApplication } from '../queries/applications.js';
-import { applyManifest } from './manifest.js';
-import { changeService, reconcileService, upsertService } from './services.js';
+import type { Reader } from '../queries/workflows.js';
+import type { ApplyContext } from '../state/state.js';
 import {
   addCa,
   addLogin,
@@ -10,50 +16,45 @@ import {
   removeToken,
   setRecoveryKey,
 } from './access.js';
-import type { Command, Outcome, CommandOf, Rejection, Subject } from '../../model/command.js';
-import { epoch, session } from '../../model/ids.js';
+import { assign } from './assignments.js';
 import { setClock } from './clock.js';
+import { resumeAfter } from './halts.js';
+import { signal, wake } from './history/signals.js';
+import { applyManifest } from './manifest.js';
 import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
-import { report } from './reports.js';
+import { pause, resume } from './pause.js';
+import {
+  checkCertificate,
+  checkCluster,
+  checkQueue,
+  checkSchedule,
+  checkSecret,
+  checkService,
+  checkServiceUpsert,
+  checkTask,
+  checkVolume,
+} from './permissions.js';
+import { preempt } from './preemption.js';
+import { deleteTask, purgeTasks } from './purge.js';
 import { resetQueue, upsertQueue } from './queues.js';
+import { report } from './reports.js';
+import { retryTask } from './retry.js';
 import {
   catchUpSchedule,
+  removeSchedule,
+  runSchedule,
   setSchedulePaused,
   triggerSchedule,
   upsertSchedule,
-  removeSchedule,
-  runSchedule,
 } from './schedules.js';
-import { retryTask } from './retry.js';
-import { pause, resume } from './pause.js';
-import type { ApplyContext } from '../state/state.js';
-import { submit } from './submit.js';
-import { assign, cancel, expireLease, timeoutAttempt } from './tasks.js';
-import { planVersion, setVersion } from './versions.js';
-import { deleteTask, purgeTasks } from './purge.js';
-import { updateTask } from './update-task.js';
-import {
-  checkTask,
-  checkSchedule,
-  checkService,
-  checkServiceUpsert,
-  checkQueue,
-  checkVolume,
-  checkCertificate,
-  checkCluster,
-  checkSecret,
-} from './permissions.js';
-import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
-import { ANONYMOUS_ACTOR } from '../../model/event.js';
-import { WORKER_OF_NODE } from '../codec/event-writer.js';
-import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
-import { signal, wake } from './history/signals.js';
-import type { Reader } from '../queries/workflows.js';
-import { resumeAfter } from './halts.js';
-import { preempt } from './preemption.js';
-import { toSecretId } from '../../model/secret.js';
 import { removeSecret, revertSecret, setSecrets } from './secrets.js';
+import { changeService, reconcileService, upsertService } from './services.js';
+import { submit } from './submit.js';
+import { cancel, expireLease, timeoutAttempt } from './tasks.js';
+import { updateTask } from './update-task.js';
+import { planVersion, setVersion } from './versions.js';
+import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {

@@ -1,16 +1,3 @@
-import { updateKeptRoom } from '../state/kept-room.js';
-import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
-import {
-  changeLinks,
-  changeTask,
-  createEntry,
-  findEnded,
-  removeEntry,
-} from '../state/change-task.js';
-import { withCorrection } from '../state/corrections.js';
-import { describeWork } from '../state/health.js';
-import { excludesNode } from '../queries/avoid.js';
-import { recordStart } from './health.js';
 import {
   attemptLimit,
   getStopCause,
@@ -19,57 +6,58 @@ import {
   mayRunAgain,
   type Postponement,
   type StopCause,
-  MAX_RETAINED_ATTEMPTS,
 } from '../../model/attempts.js';
-import type { AssignedPair, Outcome } from '../../model/command.js';
-import { hasRule } from '../../model/versions.js';
-import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../queries/prefetch.js';
-import { isOverdue } from '../state/deadlines.js';
-import { addFinished, findFinished } from '../state/finished.js';
-import { canColocate, canPlace, addUsage } from '../state/fit.js';
-import { storeInput, storeResult } from '../state/payloads.js';
+import type { Outcome } from '../../model/command.js';
 import { FOREVER } from '../../model/history.js';
-import { hashString } from '../state/id-hash.js';
-import type { ClusterTime } from '../../model/time.js';
-import { epoch, type Epoch, type NodeId, type TaskId } from '../../model/ids.js';
-import {
-  addQueueUsage,
-  chargeRateLimits,
-  getQueueSettings,
-  holdQueue,
-} from '../state/queues/queue-table.js';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
+import { isBeforeRollout, isJob, isPreflight } from '../../model/kind.js';
 import {
   type Attempt,
   type AttemptOutcome,
   type AttemptResult,
   FIRST_PLACE,
+  type FinishedState,
+  type FullSpec,
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
   type Submission,
   type TaskSpec,
-  type FinishedState,
   type TaskState,
   type TaskStatus,
-  type FullSpec,
 } from '../../model/model.js';
-import { dequeue, dueAt, waitsSinceMs } from '../state/queue.js';
-import { findStartBlocker } from '../state/queues/start-blockers.js';
-import { enqueueUnlessBlocked, settleLinkedTasks } from '../state/unique-keys.js';
-import type { ClusterState, NodeEntry, TaskEntry, ApplyContext } from '../state/state.js';
+import { deleteFrom } from '../../model/multimap.js';
 import { createTask, withOptions } from '../../model/spec.js';
-import { checkSpace, mayOverdraw } from '../state/usage.js';
-import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
-import { type Stop, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
-import { isBeforeRollout, isJob, isPreflight } from '../../model/kind.js';
+import type { ClusterTime } from '../../model/time.js';
+import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
-import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
+import {
+  changeLinks,
+  changeTask,
+  createEntry,
+  findEnded,
+  removeEntry,
+} from '../state/change-task.js';
+import { withCorrection } from '../state/corrections.js';
+import { addFinished, findFinished } from '../state/finished.js';
+import { addUsage } from '../state/fit.js';
+import { hasPlaces, type WorkflowEntry } from '../state/graph.js';
+import { describeWork } from '../state/health.js';
+import { hashString } from '../state/id-hash.js';
+import { updateKeptRoom } from '../state/kept-room.js';
+import { storeInput, storeResult } from '../state/payloads.js';
+import { dequeue, dueAt } from '../state/queue.js';
 import { holdGroup } from '../state/queues/groups.js';
-import { countAttempt } from './tries.js';
-import { haltGroup } from './halts.js';
+import { addQueueUsage, getQueueSettings, holdQueue } from '../state/queues/queue-table.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
-import { addTo, deleteFrom } from '../../model/multimap.js';
+import { enqueueUnlessBlocked } from '../state/unique-keys.js';
+import { checkSpace, mayOverdraw } from '../state/usage.js';
+import { haltGroup } from './halts.js';
+import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
+import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
+import { countAttempt } from './tries.js';
 
 /** What a task takes over from the one that it replaces, or from its own life before a retry. */
 export interface CarriedOver {
@@ -282,104 +270,6 @@ function sendStop(
   const { nodeId, epoch, revocation } = task.status;
   if (revocation !== null) return;
   events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: task.id, epoch, reason });
-}
-
-/**
- * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch 0.
- * After an ordinary pair has been refused, all later prefetched pairs are refused too. Otherwise a
- * prefetched mail could start before an urgent task that was planned first.
- */
-export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
-  const { state } = context;
-  // Tasks that this batch has released get their turns first, as if the batch had ended here.
-  if (settleLinkedTasks(state)) context.placeable = true;
-  const epochs: Epoch[] = [];
-  let mayPrefetch = true;
-  for (const pair of pairs) {
-    const task = state.tasks.get(pair.taskId);
-    const node = state.nodes.get(pair.nodeId);
-    const isPrefetched = pair.prefetched === true && hasRule(state, 'prefetching');
-    if (task?.status.state !== 'pending') epochs.push(epoch(0));
-    else if (node && (mayPrefetch || !isPrefetched) && canAssign(state, task, node, isPrefetched))
-      epochs.push(assignOne(context, task, node, isPrefetched));
-    else {
-      if (!isPrefetched) mayPrefetch = false;
-      epochs.push(epoch(0));
-    }
-  }
-  return { code: 'assigned', epochs };
-}
-
-const canAssign = (
-  state: ClusterState,
-  task: TaskEntry,
-  node: NodeEntry,
-  isPrefetched: boolean,
-): boolean =>
-  findStartBlocker(state, task, state.nowMs) === null &&
-  (isPrefetched
-    ? isPrefetchable(state, task, state.nowMs) &&
-      acceptsPrefetched(state, node) &&
-      canPrefetchOn(node, task.schedulingClass, node)
-    : canPlace(node, task.schedulingClass)) &&
-  !excludesNode(state, task, node) &&
-  canColocate(state, node, task) &&
-  !isOverdue(task, state.nowMs);
-
-function assignOne(
-  context: ApplyContext,
-  task: TaskEntry,
-  node: NodeEntry,
-  isPrefetched: boolean,
-): Epoch {
-  const { state } = context;
-  recordStart(context, task, node);
-  const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
-  dequeue(state.queues, task);
-  state.epoch = epoch(state.epoch + 1);
-  const { attempts } = task.status;
-  const attempt: Attempt = {
-    ...NEW_ATTEMPT,
-    attempt: task.status.attempt + 1,
-    epoch: state.epoch,
-    nodeId: node.id,
-    assignedAt: state.nowMs,
-  };
-  changeTask(context, task, {
-    state: 'assigned',
-    attempt: attempt.attempt,
-    epoch: state.epoch,
-    nodeId: node.id,
-    backoffUntil: 0,
-    suspension: null,
-    prefetch: isPrefetched ? 'waiting' : endPrefetch(task, null),
-    attempts:
-      attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
-  });
-  if (hasHistory(task)) markInProgress(context, task);
-  // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
-  if (node.assigned.size === 0) node.assigned = new Map();
-  node.assigned.set(task.id, task);
-  if (task.options.preemptible) addTo(state.preemptible, task.options.priority, task);
-  addUsage(node, task.schedulingClass, 1);
-  addQueueUsage(state.queues, task, 1);
-  chargeRateLimits(state, task);
-  state.queues.observer?.nodeChanged(node);
-  if (task.options.kind === 'instance') {
-    updateKeptRoom(state, node.id);
-    state.queues.observer?.exclusionsChanged();
-    context.placeable = true;
-  }
-  context.events.push({
-    type: 'assigned',
-    kind: task.options.kind,
-    nodeId: node.id,
-    taskId: task.id,
-    epoch: state.epoch,
-    queue: task.schedulingClass.queue,
-    waitedMs,
-  });
-  return state.epoch;
 }
 
 /** The task's `prefetch` once its attempt waits no more. `outcome` is null if that attempt goes on. */

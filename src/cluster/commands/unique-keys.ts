@@ -30,29 +30,29 @@
  * Rules: docs/guides/tasks.md#unique-keys.
  */
 
-import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import { hasHistory } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
 import type { Revision, TaskId } from '../../model/ids.js';
 import {
+  type FullSpec,
   handlerOf,
+  type TaskSpec,
   type TaskState,
   type Unique,
-  type FullSpec,
-  type TaskSpec,
 } from '../../model/model.js';
 import { HANDED_BACK } from '../../model/prefetch.js';
 import { findOutOfScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
+import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { changeTask, findEnded } from '../state/change-task.js';
+import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
-import { withOptions } from '../../model/spec.js';
-import { addTask, cancel, type CarriedOver } from './tasks.js';
+import { addTask, type CarriedOver, cancel } from './tasks.js';
 
 /** The newest task that has a key or waits for it. */
 export interface Rival {

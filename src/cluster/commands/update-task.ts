@@ -1,9 +1,9 @@
 import type { Command, Outcome } from '../../model/command.js';
 import { getCorrectedMs } from '../../model/dates.js';
 import { withOptions } from '../../model/spec.js';
-import { nextDeadline } from '../state/deadlines.js';
 import { changeOptions, changeTask } from '../state/change-task.js';
 import { getCorrection, withCorrection } from '../state/corrections.js';
+import { nextDeadline } from '../state/deadlines.js';
 import { findFinished } from '../state/finished.js';
 import { dequeue, dueAt } from '../state/queue.js';
 import { specBytes, statusBytes, taskBytes } from '../state/sizes.js';

@@ -1,9 +1,9 @@
+import type { Command, CommandOf, Outcome } from '../../model/command.js';
+import { type Json, TASK_OPTIONS } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { type ClusterVersion, hasRule, type Versions } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Command, Outcome, CommandOf } from '../../model/command.js';
-import { type Json, TASK_OPTIONS } from '../../model/model.js';
-import { type ClusterVersion, type Versions, hasRule } from '../../model/versions.js';
 import { beginCountingQuotas } from './queues.js';
 
 /** Sets or cancels the next version. */

@@ -7,15 +7,15 @@ import {
   describeForeign,
   findCopy,
   findCopyDefect,
-  hasForeign,
   HIDDEN_USER,
+  hasForeign,
   isHome,
   listVolumeUsers,
   mounts,
 } from '../queries/volumes.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
-import { markChanged } from './nodes.js';
 import { putVolume } from './declared-volumes.js';
+import { markChanged } from './nodes.js';
 
 const conflict = (id: string, reason: string): Outcome => ({ code: 'volumeConflict', id, reason });
 

@@ -7,8 +7,8 @@ import {
   fromTemplate,
   getHandlerInputs,
   memberId,
-  needsFailure,
   NO_TALLY,
+  needsFailure,
   STOP_LEVELS,
   type WorkflowRecord,
   workflowSize,
@@ -17,10 +17,10 @@ import { pickFields } from '../codec/fields.js';
 import { changeLinks, findEnded } from '../state/change-task.js';
 import {
   type Edge,
+  type GraphNode,
   getEdgeState,
   getEndAt,
   getStop,
-  type GraphNode,
   isDone,
   needsKeyCheck,
   type WorkflowEntry,
@@ -30,7 +30,6 @@ import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
 import { doBoundedWork } from './bounded-work.js';
 import { finishLike, resolveKey } from './member-keys.js';
-import { retryNext } from './retry.js';
 import {
   BYTES_PER_WORK_UNIT,
   EDGES_PER_WORK_UNIT,
@@ -38,6 +37,7 @@ import {
   finishAs,
   MAX_WORK_PER_BATCH,
 } from './members.js';
+import { retryNext } from './retry.js';
 import { addTask, cancel, finishTask } from './tasks.js';
 
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };

@@ -5,6 +5,7 @@ import {
   type Task,
   type TaskSpec,
 } from '../../model/model.js';
+import { hasRule } from '../../model/versions.js';
 import type { Requirements } from '../state/entries.js';
 import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {
@@ -19,9 +20,8 @@ import {
 } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import { getInstanceLoad } from './services.js';
-import { hasRule } from '../../model/versions.js';
 import { getLastAttemptHold, isOnLastAttempt } from './last-attempts.js';
+import { getInstanceLoad } from './services.js';
 
 /*
  * Decides which nodes a task avoids because they keep failing or have rejected it

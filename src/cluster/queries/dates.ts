@@ -1,13 +1,13 @@
-import { toOptionDate, toWallTime, type ClockSegment } from '../../model/dates.js';
-import type { NodeSnapshot, TaskSnapshot } from './views.js';
+import { type ClockSegment, toOptionDate, toWallTime } from '../../model/dates.js';
 import {
-  type Attempt,
   ATTEMPT_TIMES,
+  type Attempt,
   TASK_TIMES,
   TIME_OPTION_NAMES,
   type TimeOption,
 } from '../../model/model.js';
 import type { TimeField } from '../../model/time.js';
+import type { NodeSnapshot, TaskSnapshot } from './views.js';
 
 /** Does not compile unless `fields` has every time of the view. */
 const timeFields = <View>(fields: Record<TimeField<View>, unknown>) =>

@@ -1,11 +1,11 @@
 import { toWallTime } from '../../model/dates.js';
+import { isWait, type VIEW_KINDS } from '../../model/history.js';
 import type { Task } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
-import { isWait, type VIEW_KINDS } from '../../model/history.js';
 import type { HistoryHeader } from '../../model/stored-history.js';
-import { plainBytes } from '../state/history/value-bytes.js';
 import type { ClusterTime } from '../../model/time.js';
 import { headerOf, readEntry, readRow } from '../state/history/records.js';
+import { plainBytes } from '../state/history/value-bytes.js';
 import type { Reader } from './workflows.js';
 
 /** A CheckpointView (src/protocol) in cluster time, without its empty fields. */

@@ -1,20 +1,20 @@
+import { formatErrorChain } from '../../model/error-text.js';
+import type { TaskId } from '../../model/ids.js';
+import { type KindFilter, matchesKind } from '../../model/kind.js';
+import { FINISHED, type FullTask, type Task, type TaskState } from '../../model/model.js';
+import type { Payload, StoredValue } from '../../model/payload.js';
+import { queueOf } from '../../model/queue.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
 import {
   handlerHash,
   hasHash,
   hasState,
-  uniqueKeyHash,
   labelHash,
   type PackSummary,
+  uniqueKeyHash,
 } from '../state/pack-header.js';
-import type { TaskId } from '../../model/ids.js';
-import type { ClusterTime } from '../../model/time.js';
-import { queueOf } from '../../model/queue.js';
-import { FINISHED, type Task, type TaskState, type FullTask } from '../../model/model.js';
 import type { ClusterState } from '../state/state.js';
-import { canSee, type Scope, inScope } from '../../model/scope.js';
-import { type KindFilter, matchesKind } from '../../model/kind.js';
-import { formatErrorChain } from '../../model/error-text.js';
-import type { Payload, StoredValue } from '../../model/payload.js';
 import { readTexts, type TextReader } from '../state/texts.js';
 
 /** Selects the tasks of a list. A null field matches everything. */

@@ -1,8 +1,8 @@
 /* Dependencies that work only on their own nodes (docs/guides/networks.md#across-nodes). */
 import { joinsNetwork } from '../../model/addresses.js';
+import { toLocalName } from '../../model/application.js';
 import type { NodeId } from '../../model/ids.js';
 import type { ContainerRun } from '../../model/model.js';
-import { toLocalName } from '../../model/application.js';
 import {
   getVersion,
   type InstanceTemplate,

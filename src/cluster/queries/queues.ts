@@ -1,17 +1,17 @@
-import { getNodeReason } from './avoid.js';
-import { countAllowed } from '../../model/rate.js';
+import { toWallTime } from '../../model/dates.js';
 import {
   getGroupLimits,
   PENDING_REASONS,
   type PendingReason,
   QUEUE_SETTINGS,
 } from '../../model/queue.js';
-import { toWallTime } from '../../model/dates.js';
+import { countAllowed } from '../../model/rate.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { GroupEntry, HaltEntry, QueueEntry, SchedulingClass } from '../state/entries.js';
-import { findStartBlocker, findQueueBlocker } from '../state/queues/start-blockers.js';
 import { ALL_SERVICES, ALL_TASKS, isPaused } from '../state/queues/paused.js';
+import { findQueueBlocker, findStartBlocker } from '../state/queues/start-blockers.js';
 import type { ClusterState } from '../state/state.js';
+import { getNodeReason } from './avoid.js';
 
 /** Whether some ready node could run a task of the class once it is free. */
 export type IsFeasible = (schedulingClass: SchedulingClass) => boolean;

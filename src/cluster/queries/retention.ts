@@ -3,8 +3,8 @@ import type { ClusterTime } from '../../model/time.js';
 import {
   findHead,
   type OutcomeCounts,
-  readPack,
   type RecordLookup,
+  readPack,
   Slot,
   sumOutcomes,
 } from '../state/finished.js';

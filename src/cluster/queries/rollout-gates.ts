@@ -1,13 +1,13 @@
 /* What a new version of a service waits for: its `dependsOn`, its preflights, and its `beforeRollout`. */
 import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
+import { findUnresolved } from './addresses.js';
 import {
   describePreflight,
   findFittingNodes,
   listUncheckedNodes,
   planPreflights,
 } from './preflights.js';
-import { findUnresolved } from './addresses.js';
 import { observe } from './services.js';
 
 /** The service's `beforeRollout` task if it is unfinished. It may be that of an earlier version. */

@@ -1,10 +1,9 @@
-import { formatUserFlags } from '../../model/options/run.js';
-import { findLocalImage } from '../../model/local-images.js';
-import { findMissingUlimitFlag } from '../../model/options/ulimits.js';
 import { getStopCause } from '../../model/attempts.js';
-import { sameJson } from '../codec/json.js';
 import type { NodeId } from '../../model/ids.js';
+import { findLocalImage } from '../../model/local-images.js';
 import type { Json, Task, TaskSpec } from '../../model/model.js';
+import { formatUserFlags } from '../../model/options/run.js';
+import { findMissingUlimitFlag } from '../../model/options/ulimits.js';
 import {
   asRunning,
   getVersion,
@@ -13,11 +12,12 @@ import {
   isAdoptable,
   listPortKinds,
   parsePortKind,
-  type ServiceVersion,
   type Service,
+  type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
+import { sameJson } from '../codec/json.js';
 import type { NodeLoad } from '../state/entries.js';
 import {
   addUsage,

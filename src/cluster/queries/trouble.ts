@@ -1,10 +1,10 @@
+import { type Alert, createAlert } from '../../model/alert.js';
 import type { Task } from '../../model/model.js';
 import { canSee, isWithin, type Scope } from '../../model/scope.js';
+import type { SchedulingClass } from '../state/entries.js';
 import { describeWork, isDegraded, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import { type Alert, createAlert } from '../../model/alert.js';
 import { keepsLastAttempt } from './avoid.js';
-import type { SchedulingClass } from '../state/entries.js';
 
 const MAX_NAMED = 5;
 /** `findFailingNodes` looks at this many classes, and at this many groups and priorities of each. */

@@ -1,47 +1,47 @@
-import { sumKept } from '../state/fit.js';
-import { optionsOf, withOptions } from '../../model/spec.js';
-import { findFinished } from '../state/finished.js';
-import { isDegraded, isSlowed } from '../state/health.js';
 import { attemptLimit } from '../../model/attempts.js';
-import { pickFields } from '../codec/fields.js';
-import type { ClusterTime } from '../../model/time.js';
 import type { TaskId } from '../../model/ids.js';
-import { type PendingReason, queueOf } from '../../model/queue.js';
+import { invariant } from '../../model/invariant.js';
+import type { TaskKind } from '../../model/kind.js';
 import {
-  type DeviceCounts,
+  type Attempt,
   type AttemptResult,
+  type DeviceCounts,
+  type FullSpec,
+  type FullTask,
   NEW_STATUS,
   NO_DEVICES,
   NO_HEADERS,
   NO_INPUT,
-  type TaskHeaders,
   NO_SECRETS,
-  type Node,
   NODE_SPEC,
+  type Node,
   omitTimeOptions,
   type Resources,
-  type Run,
   RUN_OPTIONS,
+  type Run,
   type RunOptions,
-  type Attempt,
   revisionOf,
-  type Task,
   TASK_OPTIONS,
-  type TaskSpecOptions,
+  type Task,
+  type TaskHeaders,
   type TaskSpec,
+  type TaskSpecOptions,
   type TimeOption,
   type WorkflowRun,
-  type FullSpec,
-  type FullTask,
 } from '../../model/model.js';
-import type { ClusterState, RecordLookup, NodeEntry } from '../state/state.js';
 import { type PayloadReader, readValue, type SerializedValue } from '../../model/payload.js';
+import type { Preemptor } from '../../model/preemption.js';
+import { type PendingReason, queueOf } from '../../model/queue.js';
+import { optionsOf, withOptions } from '../../model/spec.js';
+import type { ClusterTime } from '../../model/time.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
+import { pickFields } from '../codec/fields.js';
+import { findFinished } from '../state/finished.js';
+import { sumKept } from '../state/fit.js';
+import { isDegraded, isSlowed } from '../state/health.js';
+import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.js';
 import { countPrefetched } from './prefetch.js';
 import { dependencyView } from './workflows.js';
-import type { TaskKind } from '../../model/kind.js';
-import { invariant } from '../../model/invariant.js';
-import type { Preemptor } from '../../model/preemption.js';
 
 /**
  * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes

@@ -3,12 +3,12 @@ import type { TaskId } from '../../model/ids.js';
 import {
   type AttemptResult,
   type Dependency,
+  type FullSpec,
+  handlerOf,
   NO_RESULT,
   type Task,
   type TaskSpec,
   type WorkflowSpec,
-  handlerOf,
-  type FullSpec,
 } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -18,9 +18,9 @@ import {
   getCause,
   getEnding,
   getMemberState,
+  getTally,
   type MemberState,
   memberId,
-  getTally,
   workflowOf,
   workflowSize,
 } from '../../model/workflow.js';

@@ -1,5 +1,5 @@
-import type { Task } from '../../model/model.js';
 import { isWait } from '../../model/history.js';
+import type { Task } from '../../model/model.js';
 import type {
   EntryRecord,
   HistoryHeader,

@@ -9,15 +9,15 @@ import {
   type TaskState,
 } from '../../model/model.js';
 import type { Schedule } from '../../model/schedule.js';
-import { withStatus } from '../../model/spec.js';
 import type { Instance, Service } from '../../model/service.js';
+import { withStatus } from '../../model/spec.js';
 import {
   dependencyId,
   getEnding,
   memberId,
   NO_TALLY,
-  workflowOf,
   type WorkflowRecord,
+  workflowOf,
   workflowSize,
 } from '../../model/workflow.js';
 import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.js';
@@ -26,10 +26,10 @@ import { createNodeEntry } from '../state/entries.js';
 import type { EarlyEnd } from '../state/graph.js';
 import type { AttemptLogRecord } from '../state/history/attempt-logs.js';
 import { Histories } from '../state/history/histories.js';
-import { readHistory } from './histories.js';
 import { createState } from '../state/state.js';
 import { isLater, scopedKey, toClaim } from '../state/unique-keys.js';
 import { reconcileEvents } from './events.js';
+import { readHistory } from './histories.js';
 import type { Records } from './records.js';
 import { type Counters, SalvagedTasks, type TaskLoss } from './tasks.js';
 

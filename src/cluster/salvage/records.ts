@@ -2,8 +2,8 @@ import {
   decodeRecord,
   encodeRecord,
   type KeyRange,
-  rangeOf,
   type RecordChange,
+  rangeOf,
 } from '../codec/records.js';
 
 /** A stored state whose values are read on demand, because it may not fit into memory. */

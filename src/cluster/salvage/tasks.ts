@@ -3,24 +3,24 @@ import type { Event } from '../../model/event.js';
 import { epoch, type TaskId } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
 import {
+  type FullTask,
   NEW_STATUS,
   NO_INPUT,
   NO_RESULT,
   RECORD_LOST,
   type Task,
-  type FullTask,
 } from '../../model/model.js';
 import { createSpec, createTask, withOptions, withStatus } from '../../model/spec.js';
 import { NO_TALLY } from '../../model/workflow.js';
 import * as codec from '../codec/records.js';
 import { encodeTask } from '../codec/task-record.js';
-import { FinishedPack } from '../state/finished-pack.js';
 import { addFinished, createFinishedTasks, takeFinished } from '../state/finished.js';
+import { FinishedPack } from '../state/finished-pack.js';
 import { payloadsOf } from '../state/payloads.js';
 import { createState } from '../state/state.js';
+import { dropTexts, findSubmit, hasTexts, textsOf, withTexts } from '../state/texts.js';
 import { readHistory } from './histories.js';
 import type { Records } from './records.js';
-import { dropTexts, findSubmit, hasTexts, textsOf, withTexts } from '../state/texts.js';
 
 export interface TaskLoss {
   readonly id: TaskId;

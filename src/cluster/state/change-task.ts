@@ -1,7 +1,8 @@
+import type { TaskId } from '../../model/ids.js';
 import {
-  type TimeOption,
   FINISHED,
   type FinishedState,
+  type FullTask,
   type LinkState,
   NEW_STATUS,
   OWN_OPTIONS,
@@ -9,22 +10,21 @@ import {
   type Task,
   type TaskLinks,
   type TaskStatus,
-  type FullTask,
+  type TimeOption,
 } from '../../model/model.js';
+import { addToSum } from '../../model/multimap.js';
 import { type OptionChanges, withOptions } from '../../model/spec.js';
+import { historyBytes } from '../../model/stored-history.js';
 import { withLinkState } from '../../model/workflow.js';
 import { hasDefaults } from '../codec/fields.js';
 import { TaskEntry } from './entries.js';
 import { findRemains } from './finished.js';
-import type { TaskId } from '../../model/ids.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { updateRetrying } from './queues/retrying.js';
-import { diskBytes, statusBytes, taskBytes, droppableBytes } from './sizes.js';
+import { diskBytes, droppableBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
-import { historyBytes } from '../../model/stored-history.js';
 import { countsTexts } from './usage.js';
-import { addToSum } from '../../model/multimap.js';
 
 /*
  * The only code that creates, changes and removes unfinished tasks. It keeps up to date what follows

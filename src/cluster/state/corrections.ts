@@ -1,10 +1,10 @@
 import { getCorrectedMs } from '../../model/dates.js';
 import {
+  type FullTask,
   hasDates,
   type Task,
   TIME_OPTION_NAMES,
   type TimeOption,
-  type FullTask,
 } from '../../model/model.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';

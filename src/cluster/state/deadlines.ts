@@ -1,9 +1,9 @@
-import type { Deadline } from '../../model/command.js';
-import { Heap, setHeapIndex } from './heap.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { TaskId } from '../../model/ids.js';
 import { hasBegun } from '../../model/attempts.js';
+import type { Deadline } from '../../model/command.js';
+import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { Heap, setHeapIndex } from './heap.js';
 
 interface DeadlineEntry {
   readonly at: ClusterTime;

@@ -1,7 +1,7 @@
 import type { RecordChange } from '../codec/records.js';
+import { ENTITY_KINDS } from './entities.js';
 import { finishedDurable } from './finished.js';
 import type { ClusterState, NodeEntry } from './state.js';
-import { ENTITY_KINDS } from './entities.js';
 import { dropStoredTexts } from './usage.js';
 
 /**

@@ -1,11 +1,25 @@
-import { pickFields } from '../codec/fields.js';
-import * as codec from '../codec/records.js';
-import type { KeyRange, RecordChange } from '../codec/records.js';
+import type { NodeOwner } from '../../model/access.js';
 import { invariant } from '../../model/invariant.js';
-import { type Submission, type Node, type RetainedKey, NODE_SPEC } from '../../model/model.js';
+import { NODE_SPEC, type Node, type RetainedKey, type Submission } from '../../model/model.js';
+import { addTo } from '../../model/multimap.js';
+import {
+  type GroupRecord,
+  type Halt,
+  QUEUE_SETTINGS,
+  type QueueRecord,
+} from '../../model/queue.js';
 import { completeSchedule, type Schedule } from '../../model/schedule.js';
+import type { Secret } from '../../model/secret.js';
+import type { Instance, Service } from '../../model/service.js';
+import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { createTask } from '../../model/spec.js';
-import type { AttemptLogRecord } from './history/attempt-logs.js';
+import type { OpenWait } from '../../model/stored-history.js';
+import type { Volume } from '../../model/volume.js';
+import type { WorkflowRecord } from '../../model/workflow.js';
+import { CodecError } from '../codec/bytes.js';
+import { pickFields } from '../codec/fields.js';
+import type { KeyRange, RecordChange } from '../codec/records.js';
+import * as codec from '../codec/records.js';
 import { createEntry } from './change-task.js';
 import { createNodeEntry } from './entries.js';
 import {
@@ -14,40 +28,26 @@ import {
   restoreFinished,
   takeFinished,
 } from './finished.js';
-import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
-import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
-import { addUsage } from './fit.js';
-import { addLabels } from './labels.js';
-import type { ClusterState, TaskEntry } from './state.js';
 import { FinishedPack } from './finished-pack.js';
+import { addUsage } from './fit.js';
 import { type EarlyEnd, toEarlyEnd } from './graph.js';
-import { enqueueUnlessBlocked, settleLinkedTasks, type KeyHistory } from './unique-keys.js';
-import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
-import type { NodeOwner } from '../../model/access.js';
-import { DEFAULT_SETTINGS } from '../../model/settings.js';
-import {
-  type QueueRecord,
-  type GroupRecord,
-  type Halt,
-  QUEUE_SETTINGS,
-} from '../../model/queue.js';
-import type { WorkflowRecord } from '../../model/workflow.js';
-import type { Service, Instance } from '../../model/service.js';
-import { CodecError } from '../codec/bytes.js';
+import type { AttemptLogRecord } from './history/attempt-logs.js';
+import type { DroppedHistory } from './history/histories.js';
+import { addLabels } from './labels.js';
 import {
   omitDefaults,
-  toLogicalSchedule,
-  toLogicalTask,
   readFinishedSlots,
   toCanonicalJson,
+  toLogicalSchedule,
+  toLogicalTask,
 } from './logical.js';
-import type { Volume } from '../../model/volume.js';
-import type { OpenWait } from '../../model/stored-history.js';
-import type { DroppedHistory } from './history/histories.js';
+import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
 import { indexHalt } from './queues/halts.js';
+import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
+import { bucketBytes, groupLimitsBytes, nodeBytes } from './sizes.js';
+import type { ClusterState, TaskEntry } from './state.js';
+import { enqueueUnlessBlocked, type KeyHistory, settleLinkedTasks } from './unique-keys.js';
 import { dropStoredTexts } from './usage.js';
-import { addTo } from '../../model/multimap.js';
-import type { Secret } from '../../model/secret.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {

@@ -1,19 +1,16 @@
-import type { Amounts } from '../../model/places.js';
-import type { TaskKind } from '../../model/kind.js';
-import type { Heap } from './heap.js';
-import type { StickyMap } from './sticky-map.js';
+import type { RunKind } from '../../model/features.js';
 import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
-import type { ClusterTime } from '../../model/time.js';
+import type { TaskKind } from '../../model/kind.js';
 import {
-  type Node,
   NODE_SPEC,
+  type Node,
   type NodeState,
   type PlacementOptions,
   type Resources,
   type SharedOptions,
   type Task,
 } from '../../model/model.js';
-import type { WaitTimes } from './queues/wait-times.js';
+import type { Amounts } from '../../model/places.js';
 import type {
   GroupRecord,
   Halt,
@@ -21,7 +18,10 @@ import type {
   QueueSettings,
   RateBucket,
 } from '../../model/queue.js';
-import type { RunKind } from '../../model/features.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Heap } from './heap.js';
+import type { WaitTimes } from './queues/wait-times.js';
+import type { StickyMap } from './sticky-map.js';
 
 /** Where a task waits. */
 interface Position {

@@ -1,9 +1,9 @@
+import type { Event, EventPosition } from '../../model/event.js';
+import { invariant } from '../../model/invariant.js';
+import type { ClusterTime } from '../../model/time.js';
 import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
 import { EventWriter } from '../codec/event-writer.js';
 import { type EventLogBounds, eventPackKey } from '../codec/records.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Event, EventPosition } from '../../model/event.js';
-import { invariant } from '../../model/invariant.js';
 import type { RecordLookup } from './finished.js';
 
 /** Limits of a log. The oldest packs are deleted when one is exceeded. */

@@ -1,22 +1,22 @@
-import { QUEUE_SEPARATOR } from '../codec/event-writer.js';
-import {
-  encodeEventLog,
-  EVENT_LOG_KEY,
-  type EventLogRecord,
-  USER_EVENTS_PREFIX,
-  ALL_EVENTS_PREFIX,
-} from '../codec/records.js';
-import { isUserActor } from '../../model/event.js';
 import type { Command, Subject } from '../../model/command.js';
-import type { ClusterTime } from '../../model/time.js';
+import { isUserActor } from '../../model/event.js';
 import type { Revision } from '../../model/ids.js';
+import { EVENT_KINDS } from '../../model/kind.js';
 import type { TaskSpec, TaskState } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { partsOf } from '../../model/scope.js';
-import { EventLog, type Retention } from './event-log.js';
+import type { ClusterTime } from '../../model/time.js';
+import { QUEUE_SEPARATOR } from '../codec/event-writer.js';
+import {
+  ALL_EVENTS_PREFIX,
+  EVENT_LOG_KEY,
+  type EventLogRecord,
+  encodeEventLog,
+  USER_EVENTS_PREFIX,
+} from '../codec/records.js';
 import type { NodeEntry, TaskEntry } from './entries.js';
+import { EventLog, type Retention } from './event-log.js';
 import type { RecordLookup } from './finished.js';
-import { EVENT_KINDS } from '../../model/kind.js';
 
 export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBytes: 1 << 30 };
 /** Events by users are few, so they are kept longer. */

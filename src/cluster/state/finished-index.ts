@@ -1,5 +1,5 @@
-import { hashString, shardIndex, SHARDS } from './id-hash.js';
 import type { TaskId } from '../../model/ids.js';
+import { hashString, SHARDS, shardIndex } from './id-hash.js';
 
 const MIN_SLOTS = 16;
 /** The load at which a shard doubles. */

@@ -1,4 +1,8 @@
+import type { TaskId } from '../../model/ids.js';
+import type { FinishedState, FullTask, TaskState } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 import { asBuffer } from '../codec/bytes.js';
+import { REFERENCE_MARK } from '../codec/payload.js';
 import {
   decodeFinishedHeader,
   encodeFinishedPack,
@@ -9,10 +13,6 @@ import {
 } from '../codec/records.js';
 import { decodeTask, encodeTask } from '../codec/task-record.js';
 import { addHashes } from './pack-header.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { TaskId } from '../../model/ids.js';
-import type { FinishedState, TaskState, FullTask } from '../../model/model.js';
-import { REFERENCE_MARK } from '../codec/payload.js';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;

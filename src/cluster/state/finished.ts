@@ -25,6 +25,12 @@
  * Formats: docs/internals/state.md. Reasons: docs/decisions/state.md#packs.
  */
 
+import type { TaskId } from '../../model/ids.js';
+import { invariant } from '../../model/invariant.js';
+import type { TaskKind } from '../../model/kind.js';
+import type { FinishedState, FullTask } from '../../model/model.js';
+import { queueOf, toSchedulingQueue } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
 import {
   type FinishedHeader,
   finishedKey,
@@ -34,19 +40,13 @@ import {
 } from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
 import { FinishedPack, type Tombstone } from './finished-pack.js';
-import type { ClusterTime } from '../../model/time.js';
 import {
   addToSummary,
   headBytes,
+  type PackSummary,
   sealSummary,
   toPackSummary,
-  type PackSummary,
 } from './pack-header.js';
-import type { TaskId } from '../../model/ids.js';
-import { invariant } from '../../model/invariant.js';
-import type { FinishedState, FullTask } from '../../model/model.js';
-import { queueOf, toSchedulingQueue } from '../../model/queue.js';
-import type { TaskKind } from '../../model/kind.js';
 
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */

@@ -1,6 +1,6 @@
-import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
-import type { Requirements, NodeEntry, NodeLoad, TaskEntry } from './entries.js';
-import type { ClusterTime } from '../../model/time.js';
+import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
+import { NODE_ID_LABEL } from '../../model/ids.js';
+import { isJob } from '../../model/kind.js';
 import {
   type Constraint,
   type DeviceCounts,
@@ -9,15 +9,15 @@ import {
   type Resources,
   type Task,
 } from '../../model/model.js';
-import { NODE_ID_LABEL } from '../../model/ids.js';
-import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
-import { findOutOfScope } from '../../model/scope.js';
-import type { VolumeUse } from '../../model/volume.js';
-import { type ClusterVersion, hasRule } from '../../model/versions.js';
-import { isJob } from '../../model/kind.js';
-import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
+import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
+import { findOutOfScope } from '../../model/scope.js';
 import { isSecretId, listSecretIds } from '../../model/secret.js';
+import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { type ClusterVersion, hasRule } from '../../model/versions.js';
+import type { VolumeUse } from '../../model/volume.js';
+import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from './entries.js';
 
 type Labelled = Pick<NodeEntry, 'id' | 'labels'>;
 

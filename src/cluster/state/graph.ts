@@ -32,6 +32,8 @@
 
 import type { TaskId } from '../../model/ids.js';
 import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../model/model.js';
+import { addToSum } from '../../model/multimap.js';
+import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   conditionOf,
@@ -41,11 +43,11 @@ import {
   getSurvivedLevel,
   hasOwnEnding,
   isMet,
-  needsFailure,
   NO_TALLY,
+  needsFailure,
   RETRY_GRACE_MS,
-  type Stop,
   STOP_LEVELS,
+  type Stop,
   type Tally,
   type WorkflowRecord,
   workflowSize,
@@ -54,8 +56,6 @@ import { pickFields } from '../codec/fields.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { dueAt } from './queue.js';
 import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
-import { addToSum } from '../../model/multimap.js';
-import { queueOf } from '../../model/queue.js';
 
 /** An unfinished task with links, or an EarlyEnd. */
 export interface GraphNode {

@@ -1,8 +1,8 @@
+import { isJob } from '../../model/kind.js';
 import { type Attempt, type FailureRate, NO_DEVICES } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
-import { isJob } from '../../model/kind.js';
 
 /** The rate that pools all kinds of work with too few failures for a verdict of their own. */
 export const MIXED_WORK = 'mixed work';

@@ -1,8 +1,8 @@
-import type { LabelIndex, NodeEntry } from './entries.js';
-import type { Constraint } from '../../model/model.js';
-import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
-import { addTo, deleteFrom } from '../../model/multimap.js';
 import type { RunKind } from '../../model/features.js';
+import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
+import type { Constraint } from '../../model/model.js';
+import { addTo, deleteFrom } from '../../model/multimap.js';
+import type { LabelIndex, NodeEntry } from './entries.js';
 
 /** Adds a node to the label index, which finds candidates without a scan of all nodes. */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {

@@ -1,14 +1,14 @@
-import { optionsOf } from '../../model/spec.js';
 import {
-  NEW_STATUS,
-  STORED_OPTIONS,
-  type Json,
-  NEW_ATTEMPT,
-  NO_RESULT,
   type FullSpec,
   type FullTask,
+  type Json,
+  NEW_ATTEMPT,
+  NEW_STATUS,
+  NO_RESULT,
+  STORED_OPTIONS,
 } from '../../model/model.js';
 import { completeSchedule, NEW_SCHEDULE, type Schedule } from '../../model/schedule.js';
+import { optionsOf } from '../../model/spec.js';
 import { sameJson } from '../codec/json.js';
 import * as codec from '../codec/records.js';
 import { FinishedPack } from './finished-pack.js';

@@ -1,9 +1,9 @@
-import type { FinishedHeader, SlotState } from '../codec/records.js';
-import type { ClusterTime } from '../../model/time.js';
-import { hashString } from './id-hash.js';
-import type { TaskState, FullTask } from '../../model/model.js';
-import { getCause } from '../../model/workflow.js';
 import type { TaskKind } from '../../model/kind.js';
+import type { FullTask, TaskState } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { getCause } from '../../model/workflow.js';
+import type { FinishedHeader, SlotState } from '../codec/records.js';
+import { hashString } from './id-hash.js';
 
 /** Summarizes a pack of finished tasks, so that lists and retention read only packs that matter. */
 export interface PackSummary {

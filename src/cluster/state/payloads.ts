@@ -1,5 +1,5 @@
 import { invariant } from '../../model/invariant.js';
-import type { AttemptResult, Task, FullSpec } from '../../model/model.js';
+import type { AttemptResult, FullSpec, Task } from '../../model/model.js';
 import type { EncodedPayload, Payload } from '../../model/payload.js';
 import { toBytes, toEncodedPayload, toReference } from '../codec/payload.js';
 import { payloadKey, type RecordChange } from '../codec/records.js';

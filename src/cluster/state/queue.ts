@@ -1,25 +1,25 @@
+import { awaitsRetry } from '../../model/attempts.js';
+import { findGrants, type RunKind, toRunKind } from '../../model/features.js';
+import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import type { ClusterTime } from '../../model/time.js';
+import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import type {
+  GroupEntry,
+  Lane,
   PriorityQueue,
-  Requirements,
+  QueueEntry,
   Queues,
+  Requirements,
   SchedulingClass,
   TaskEntry,
   TaskHeap,
-  GroupEntry,
-  Lane,
-  QueueEntry,
 } from './entries.js';
-import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
-import { awaitsRetry } from '../../model/attempts.js';
-import type { ClusterTime } from '../../model/time.js';
-import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import { countDue, ranksFirst, touchGroup, newcomerTurn } from './queues/groups.js';
+import { Heap, setHeapIndex } from './heap.js';
+import { countDue, newcomerTurn, ranksFirst, touchGroup } from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
 import { classBytes } from './sizes.js';
-import { Heap, setHeapIndex } from './heap.js';
 import { StickyMap } from './sticky-map.js';
-import { nonDefaultFields, sameFields } from '../codec/fields.js';
-import { findGrants, type RunKind, toRunKind } from '../../model/features.js';
 
 export const olderFirst = (a: Task, b: Task): boolean =>
   (placeOf(a) - placeOf(b) || a.queuedSeq - b.queuedSeq) < 0;

@@ -1,4 +1,3 @@
-import { linkServices } from './kept-room.js';
 import { invariant } from '../../model/invariant.js';
 import { CodecError } from '../codec/bytes.js';
 import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.js';
@@ -9,6 +8,7 @@ import {
   type RecordLookup,
   restoreFinished,
 } from './finished.js';
+import { linkServices } from './kept-room.js';
 import { indexQueues } from './queues/queue-table.js';
 import { updateRetrying } from './queues/retrying.js';
 import { type ClusterState, createState } from './state.js';

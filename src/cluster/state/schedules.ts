@@ -1,7 +1,7 @@
-import { Heap, setHeapIndex } from './heap.js';
-import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { ScheduleId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
+import { addTo, addToSum, deleteFrom } from '../../model/multimap.js';
+import { queueOf } from '../../model/queue.js';
 import {
   getWaitingRun,
   isDeferred,
@@ -11,9 +11,9 @@ import {
   type Schedule,
   usesClusterTime,
 } from '../../model/schedule.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
+import { Heap, setHeapIndex } from './heap.js';
 import { scheduleBytes } from './sizes.js';
-import { addTo, deleteFrom, addToSum } from '../../model/multimap.js';
-import { queueOf } from '../../model/queue.js';
 
 interface Entry {
   readonly schedule: Schedule;

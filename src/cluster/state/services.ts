@@ -1,8 +1,8 @@
-import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
-import { parsePortKind } from '../../model/service.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
 import type { Instance, Service } from '../../model/service.js';
+import { parsePortKind } from '../../model/service.js';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;

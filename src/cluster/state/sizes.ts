@@ -1,9 +1,11 @@
+import type { TaskId } from '../../model/ids.js';
 import {
+  type AttemptLog,
   NEW_STATUS,
   type Node,
-  type AttemptLog,
   type NodeSpec,
   OWN_OPTIONS,
+  type OwnOptions,
   PLACEMENT_OPTIONS,
   type RetainedKey,
   type SerializedError,
@@ -14,17 +16,15 @@ import {
   type TaskLinks,
   type TaskSpec,
   type TaskStatus,
-  type OwnOptions,
 } from '../../model/model.js';
-import { queueOf } from '../../model/queue.js';
-import { hasDefaults, packFields } from '../codec/fields.js';
-import type { SchedulingClass } from './entries.js';
-import type { ScheduleSpec } from '../../model/schedule.js';
-import { payloadBytes, recordBytes } from '../codec/payload.js';
-import type { TaskId } from '../../model/ids.js';
-import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
+import { queueOf } from '../../model/queue.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
 import { historyBytes, type OpenWait } from '../../model/stored-history.js';
+import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
+import { hasDefaults, packFields } from '../codec/fields.js';
+import { payloadBytes, recordBytes } from '../codec/payload.js';
+import type { SchedulingClass } from './entries.js';
 
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for

@@ -1,24 +1,10 @@
-import type { PackBudget } from './pack-budget.js';
-import { Services } from './services.js';
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
-import { NodeHealth } from './health.js';
 import type { StopCause, TryOutcome } from '../../model/attempts.js';
 import type { Outcome } from '../../model/command.js';
-import type { Retention } from './event-log.js';
-import { AttemptLogs } from './history/attempt-logs.js';
-import { Deadlines } from './deadlines.js';
 import type { ClockSegment } from '../../model/dates.js';
-import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
 import {
-  type FinishedTasks,
-  type PackCache,
-  type RecordLookup,
-  createFinishedTasks,
-} from './finished.js';
-import type { ClusterTime } from '../../model/time.js';
-import {
-  epoch,
   type Epoch,
+  epoch,
   type NodeId,
   type Revision,
   revision,
@@ -26,23 +12,37 @@ import {
   session,
   type TaskId,
 } from '../../model/ids.js';
+import type { TaskKind } from '../../model/kind.js';
 import type { Submission, TaskState } from '../../model/model.js';
+import type { Preemptor } from '../../model/preemption.js';
+import type { SkipReason } from '../../model/schedule.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+import type { ClusterTime } from '../../model/time.js';
+import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import { Deadlines } from './deadlines.js';
+import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
+import type { Retention } from './event-log.js';
 import { EventRecorder } from './event-recorder.js';
-import { OptionPool } from './queues/option-pool.js';
+import {
+  createFinishedTasks,
+  type FinishedTasks,
+  type PackCache,
+  type RecordLookup,
+} from './finished.js';
+import { TaskGraph } from './graph.js';
+import { NodeHealth } from './health.js';
+import { AttemptLogs } from './history/attempt-logs.js';
+import { Histories } from './history/histories.js';
+import type { PackBudget } from './pack-budget.js';
 import { PayloadStore } from './payloads.js';
 import { createQueues } from './queue.js';
-import { TaskStore } from './task-store.js';
-import type { SkipReason } from '../../model/schedule.js';
+import { OptionPool } from './queues/option-pool.js';
 import { Schedules } from './schedules.js';
-import { UniqueKeys } from './unique-keys.js';
-import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
-import { TaskGraph } from './graph.js';
-import type { TaskKind } from '../../model/kind.js';
-import { Volumes } from './volumes.js';
-import { Histories } from './history/histories.js';
-import type { Preemptor } from '../../model/preemption.js';
 import { Secrets } from './secrets.js';
+import { Services } from './services.js';
+import { TaskStore } from './task-store.js';
+import { UniqueKeys } from './unique-keys.js';
+import { Volumes } from './volumes.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { RecordLookup } from './finished.js';

@@ -1,20 +1,20 @@
-import type { Queues, TaskEntry, Requirements } from './entries.js';
-import { Heap, setHeapIndex } from './heap.js';
 import type { TaskId } from '../../model/ids.js';
-import type { ClusterTime } from '../../model/time.js';
 import { invariant } from '../../model/invariant.js';
 import {
   FINISHED,
+  handlerOf,
   type RetainedKey,
   type Task,
-  handlerOf,
   type Unique,
 } from '../../model/model.js';
-import { type GraphNode, isHeld, type TaskGraph } from './graph.js';
-import { dequeue, enqueue } from './queue.js';
-import { retainedKeyBytes } from './sizes.js';
 import { queueOf } from '../../model/queue.js';
 import { runsOnlyHandlers } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Queues, Requirements, TaskEntry } from './entries.js';
+import { type GraphNode, isHeld, type TaskGraph } from './graph.js';
+import { Heap, setHeapIndex } from './heap.js';
+import { dequeue, enqueue } from './queue.js';
+import { retainedKeyBytes } from './sizes.js';
 
 /** A task's claim on a key. */
 export interface Claim {

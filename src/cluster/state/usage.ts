@@ -1,19 +1,19 @@
 import type { Outcome } from '../../model/command.js';
-import type { TaskSpec, Task } from '../../model/model.js';
+import type { Task, TaskSpec } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
+import { hasRule } from '../../model/versions.js';
 import {
   expandedBytes,
   expandedPayloadBytes,
-  specBytes,
-  FAILURE_RATE_BYTES,
-  TASK_BYTES,
   expandedTextBytes,
+  FAILURE_RATE_BYTES,
   OWN_OPTIONS_BYTES,
+  specBytes,
+  TASK_BYTES,
 } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
-import { hasRule } from '../../model/versions.js';
-import { queueOf } from '../../model/queue.js';
 
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 

@@ -1,8 +1,8 @@
-import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
-import type { ClusterTime } from '../../model/time.js';
-import { isPaused } from './queues/paused.js';
 import { placeOf, type Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
 import { olderFirst } from './queue.js';
+import { isPaused } from './queues/paused.js';
 
 /** Due tasks without a group, by priority and age. The state must not change. */
 export function* ungroupedTasks({

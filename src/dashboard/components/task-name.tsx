@@ -2,9 +2,9 @@ import { useMemo } from 'preact/hooks';
 import { formatValue } from '../../model/differences.js';
 import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
 import { describePayload } from '../../model/payload.js';
+import { formatWords } from '../../protocol/run-text.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { linkTo } from '../router.js';
-import { formatWords } from '../../protocol/run-text.js';
 import { runOf } from '../views/tasks/facts.js';
 import { shortName } from './workflow/stages.js';
 

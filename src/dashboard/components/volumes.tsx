@@ -3,7 +3,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
 import { ErrorMessage, Section, State } from './common.js';
-import { byApplication, type Column, Table, nodeColumn } from './table.js';
+import { byApplication, type Column, nodeColumn, Table } from './table.js';
 
 const POLL_MS = 5000;
 /** The users of each volume take a request, so few rows are shown, and these are read seldom. */

@@ -4,13 +4,13 @@ import { FactList } from '../components/fact-list.js';
 import { Meter } from '../components/meter.js';
 import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
+import { can } from '../rights.js';
 import { linkTo } from '../router.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
 import { Labels, listMeasured, listUsage, NodeState, type Usage } from './nodes/facts.js';
 import { Notices } from './nodes/notices.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
-import { can } from '../rights.js';
 
 const MAX_HANDLERS = 30;
 

@@ -2,6 +2,7 @@ import { useEffect, useState } from 'preact/hooks';
 import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/node-order.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { ErrorMessage } from '../components/common.js';
+import { Form } from '../components/form.js';
 import { Meter } from '../components/meter.js';
 import { Pager } from '../components/pager.js';
 import { useQuery } from '../hooks.js';
@@ -9,7 +10,6 @@ import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Labels, listMeasured, listUsage, NodeState } from './nodes/facts.js';
-import { Form } from '../components/form.js';
 
 const PAGE_SIZE = 50;
 const MAX_LABELS = 3;

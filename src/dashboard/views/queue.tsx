@@ -18,10 +18,10 @@ import {
   QueueStatus,
 } from '../components/queues/status.js';
 import { useQuery } from '../hooks.js';
+import { can } from '../rights.js';
 import { linkTo } from '../router.js';
 import { count, duration } from '../text.js';
 import type { DetailProps } from '../view-props.js';
-import { can } from '../rights.js';
 
 const POLL_MS = 2000;
 

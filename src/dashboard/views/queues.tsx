@@ -1,14 +1,14 @@
 import { useState } from 'preact/hooks';
 import { callApi } from '../api.js';
 import { ErrorMessage, Section, type Tab, Tabs } from '../components/common.js';
+import { Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
 import { QueueTable } from '../components/queues/table.js';
 import { useAction, useQuery } from '../hooks.js';
+import { can } from '../rights.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { can } from '../rights.js';
-import { Form } from '../components/form.js';
 
 const PAGE_SIZE = 50;
 const POLL_MS = 2000;

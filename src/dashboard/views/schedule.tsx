@@ -1,8 +1,11 @@
 import { summarizeError } from '../../model/error-text.js';
+import { getCondition } from '../../model/task-condition.js';
+import { formatRun } from '../../protocol/run-text.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { Ago, ErrorMessage, Section, State } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { FactList } from '../components/fact-list.js';
+import { type Column, Table } from '../components/table.js';
 import { TaskName } from '../components/task-name.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
@@ -10,10 +13,7 @@ import { count, formatDateTime, formatDayTime, LOCAL_ZONE, pluralize } from '../
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
-import { formatRun } from '../../protocol/run-text.js';
-import { labelOf, MAX_RUNS, useRuns, runsWorkflows, type Run } from './schedules/runs.js';
-import { type Column, Table } from '../components/table.js';
-import { getCondition } from '../../model/task-condition.js';
+import { labelOf, MAX_RUNS, type Run, runsWorkflows, useRuns } from './schedules/runs.js';
 
 const OVERLAPS = {
   allow: 'Runs may overlap',

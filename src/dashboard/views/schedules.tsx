@@ -2,13 +2,13 @@ import { summarizeError } from '../../model/error-text.js';
 import type { ScheduleView } from '../../protocol/schemas/schedules.js';
 import { ErrorMessage, PageLink, type Tab, Tabs } from '../components/common.js';
 import { Pager } from '../components/pager.js';
+import { byApplication, type Column, Table } from '../components/table.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import type { ViewProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { runsWorkflows, useRuns } from './schedules/runs.js';
-import { byApplication, type Column, Table } from '../components/table.js';
 
 const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */

@@ -1,9 +1,9 @@
 import type { Explanation, TaskView } from '../../protocol/schemas/tasks.js';
-import { useQuery } from '../hooks.js';
-import { ErrorMessage, Section, TaskLink, PageLink } from '../components/common.js';
-import { describeWait } from './tasks/facts.js';
+import { ErrorMessage, PageLink, Section, TaskLink } from '../components/common.js';
 import { type Column, Table } from '../components/table.js';
 import { omitState } from '../conditions.js';
+import { useQuery } from '../hooks.js';
+import { describeWait } from './tasks/facts.js';
 
 const SHOWN = 20;
 const COLUMNS: Column<Explanation['nodes'][number]>[] = [

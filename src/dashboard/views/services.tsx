@@ -2,15 +2,15 @@ import { useState } from 'preact/hooks';
 import { qualify } from '../../model/application.js';
 import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import { Ago, ErrorMessage, State, PageLink } from '../components/common.js';
-import { describeRollout } from '../components/service/status.js';
+import { Ago, ErrorMessage, PageLink, State } from '../components/common.js';
 import { Field } from '../components/form.js';
+import { describeRollout } from '../components/service/status.js';
+import { byApplication, type Column, Table } from '../components/table.js';
 import { usageColumns, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { byApplication, type Column, Table } from '../components/table.js';
 
 const POLL_MS = 3000;
 const MAX_ROWS = 100;

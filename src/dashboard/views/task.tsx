@@ -1,27 +1,27 @@
-import { isPreflightId } from '../../model/kind.js';
 import { useEffect, useMemo } from 'preact/hooks';
 import { stringifyJson } from '../../model/json-numbers.js';
+import { isPreflightId } from '../../model/kind.js';
+import { describePayload } from '../../model/payload.js';
+import { getCondition } from '../../model/task-condition.js';
+import { formatRun } from '../../protocol/run-text.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
 import { Log } from '../components/log.js';
-import { TextBlock } from '../components/text-block.js';
 import { TaskIdentity, useDescription } from '../components/task-name.js';
+import { TextBlock } from '../components/text-block.js';
 import { TaskUsageSection } from '../components/usage.js';
-import { useSubject } from '../frame.js';
 import { follow } from '../follow.js';
+import { useSubject } from '../frame.js';
 import { useQuery } from '../hooks.js';
 import type { Caller } from '../rights.js';
 import { linkTo } from '../router.js';
-import { formatRun } from '../../protocol/run-text.js';
 import type { DetailProps } from '../view-props.js';
 import { Scheduling } from './scheduling.js';
 import { TaskButtons } from './tasks/buttons.js';
 import { Details } from './tasks/details.js';
 import { isWorkflow, runOf } from './tasks/facts.js';
-import { describePayload } from '../../model/payload.js';
 import { Timeline } from './tasks/timeline.js';
-import { getCondition } from '../../model/task-condition.js';
 
 const POLL_MS = 5000;
 

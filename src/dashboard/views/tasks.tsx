@@ -2,17 +2,17 @@ import { useMemo, useState } from 'preact/hooks';
 import { inScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { Pager } from '../components/pager.js';
+import { type Caller, can } from '../rights.js';
 import { linkTo } from '../router.js';
 import { count, formatDateTime, pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { FilterForm, StateTabs } from './tasks/filter-form.js';
 import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
+import { FilterForm, StateTabs } from './tasks/filter-form.js';
 import { type TaskList, useTaskList } from './tasks/search.js';
 import { isEmpty, NO_SELECTION, SelectionBar } from './tasks/selection.js';
-import { TaskTable } from './tasks/table.js';
 import { SubmitButton } from './tasks/submit-dialog.js';
+import { TaskTable } from './tasks/table.js';
 import { useTaskCounts } from './tasks/total.js';
-import { type Caller, can } from '../rights.js';
 
 export function Tasks({ query, role, scope, overview }: ViewProps) {
   const address = linkTo(['tasks'], query);

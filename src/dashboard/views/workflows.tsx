@@ -5,13 +5,13 @@ import { callApi, collect } from '../api.js';
 import { Ago, ErrorMessage, State } from '../components/common.js';
 import { Choice, Field, Form } from '../components/form.js';
 import { Pager } from '../components/pager.js';
+import { type Column, Table } from '../components/table.js';
 import { Progress } from '../components/workflow/progress.js';
 import { formatCounts, shortName } from '../components/workflow/stages.js';
 import { useLoader } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { clusterNow, count, duration } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { type Column, Table } from '../components/table.js';
 
 const PAGE = 50;
 const POLL_MS = 3000;

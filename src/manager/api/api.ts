@@ -1,5 +1,5 @@
 import type { EventLine } from '../../protocol/events.js';
-import type { ResponseOf, RequestInput } from '../../protocol/http.js';
+import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
 import type { Caller } from './access/roles.js';

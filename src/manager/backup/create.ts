@@ -1,5 +1,4 @@
 import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.js';
-import type { Clock } from '../../shared/clock.js';
 import {
   ACCESS_KEY,
   decodeAccess,
@@ -9,8 +8,9 @@ import {
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
 import { createState } from '../../cluster/state/state.js';
-import { formatTimeline } from '../../protocol/timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { formatTimeline } from '../../protocol/timeline.js';
+import type { Clock } from '../../shared/clock.js';
 import { encryptFor } from '../keys/recovery-key.js';
 import { parseAddressBook } from '../members/address-book.js';
 import type { Replica } from '../replica/replica.js';

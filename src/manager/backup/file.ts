@@ -3,8 +3,8 @@ import { createReadStream } from 'node:fs';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
 import { replaceFile } from '../../../storage/files.js';
+import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
-import { ChecksumVerifier, TRAILER_BYTES, encodeTrailer } from './checksum.js';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds

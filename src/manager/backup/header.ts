@@ -1,6 +1,6 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { WallTime } from '../../model/time.js';
 import type { TaskState } from '../../model/model.js';
+import type { WallTime } from '../../model/time.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */

@@ -1,13 +1,13 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
+import type { WallTime } from '../../model/time.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import type { WallTime } from '../../model/time.js';
 import { getLargest } from '../shared/cluster-flags.js';
 import type { BackupPlan } from '../shared/config.js';
+import { type BackupSource, createBackup, PROGRESS_PERIOD_MS } from './create.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
-import { type BackupSource, PROGRESS_PERIOD_MS, createBackup } from './create.js';
 
 const CHECK_INTERVAL_MS = 10_000;
 const RETRY_MS = 60_000;

@@ -1,6 +1,6 @@
 import fastify, { type FastifyReply } from 'fastify';
-import { WORKER_CONNECT_PATH } from '../../protocol/worker-messages.js';
 import { routes } from '../../protocol/routes.js';
+import { WORKER_CONNECT_PATH } from '../../protocol/worker-messages.js';
 import { sendProblem } from '../api/http/errors.js';
 import type { Endpoint } from '../shared/config.js';
 import type { Bootstrapper } from './bootstrapper.js';

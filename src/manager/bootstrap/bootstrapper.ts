@@ -1,20 +1,20 @@
 import type { Configuration } from '../../../raft/entry.js';
-import { serverId, type ServerId } from '../../../raft/ids.js';
+import { type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
-import type { Transport } from '../../protocol/transport.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/schemas/managers.js';
+import type { Transport } from '../../protocol/transport.js';
+import { type Clock, sleep } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random, randomString } from '../../shared/random.js';
 import { deriveJoinKey } from '../keys/token.js';
 import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 import { createAddressBook, type JoinRequest } from '../members/requests.js';
+import { NO_INPUT } from '../shared/calls.js';
 import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
-import { type PeerState, decideBootstrap } from './decide.js';
-import { NO_INPUT } from '../shared/calls.js';
+import { decideBootstrap, type PeerState } from './decide.js';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {

@@ -1,6 +1,6 @@
 import { serverId } from '../../../raft/ids.js';
-import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
 import type { Transport } from '../../protocol/transport.js';
+import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
 import type { Members } from '../members/members.js';
 import { NO_INPUT } from '../shared/calls.js';
 

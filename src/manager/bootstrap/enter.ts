@@ -1,32 +1,32 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { JOINING, createDirectory, openFailed } from '../../../storage/directory.js';
+import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
+import { createDirectory, JOINING, openFailed } from '../../../storage/directory.js';
 import { FORMAT_VERSION } from '../../../storage/keys.js';
-import { checkFormatVersion } from '../../../storage/recover.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
+import { checkFormatVersion } from '../../../storage/recover.js';
 import { StorageError } from '../../../storage/storage.js';
 import { createHttpTransport } from '../../client/http-call.js';
+import { isPermanent, QuorateError } from '../../protocol/errors.js';
+import type { Transport } from '../../protocol/transport.js';
 import { sleep, systemClock } from '../../shared/clock.js';
+import { ignoreInGit } from '../../shared/git-ignore.js';
 import type { Logger } from '../../shared/logger.js';
 import { systemRandom } from '../../shared/random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { requireKeyring } from './keyring.js';
-import { parseAddressBook, findManager } from '../members/address-book.js';
+import { findManager, parseAddressBook } from '../members/address-book.js';
 import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
 import { listenError } from '../shared/listen-error.js';
 import {
+  type BootstrapIntent,
   Bootstrapper,
   type BootstrapperOptions,
-  type BootstrapIntent,
   type ClusterIdentity,
 } from './bootstrapper.js';
-import type { Transport } from '../../protocol/transport.js';
-import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import { createJoinIntent } from './join-intent.js';
+import { requireKeyring } from './keyring.js';
 import { ClusterExistsError, findExistingMember } from './live-cluster.js';
-import { ignoreInGit } from '../../shared/git-ignore.js';
 
 export interface EnterResult {
   readonly config: ManagerConfig;

@@ -1,7 +1,7 @@
 import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { WallTime } from '../../model/time.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { Random } from '../../shared/random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { newToken } from '../keys/token.js';

@@ -1,9 +1,9 @@
+import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
-import { isPermanent, QuorateError, fromProblem } from '../../protocol/errors.js';
 import type { Clock } from '../../shared/clock.js';
 import { type Random, randomString } from '../../shared/random.js';
-import type { BootstrapIntent } from './bootstrapper.js';
 import { NO_INPUT } from '../shared/calls.js';
+import type { BootstrapIntent } from './bootstrapper.js';
 
 const CALL_OPTIONS = { timeoutMs: 5000 };
 /** Long enough for an election. */

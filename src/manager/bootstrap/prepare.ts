@@ -2,8 +2,8 @@ import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import {
-  isIgnored,
   createDirectory,
+  isIgnored,
   JOINING,
   KEYS,
   openFailed,
@@ -14,12 +14,12 @@ import {
 import { requireUnlocked } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
+import { ignoreInGit } from '../../shared/git-ignore.js';
 import { type Random, randomString, systemRandom } from '../../shared/random.js';
 import { ConfigError } from '../shared/config.js';
-import { readIntent, writeIntent } from './enter.js';
 import type { BootstrapIntent } from './bootstrapper.js';
+import { readIntent, writeIntent } from './enter.js';
 import { requireOwner, requireOwnerOfEmpty } from './owner.js';
-import { ignoreInGit } from '../../shared/git-ignore.js';
 
 /** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
 

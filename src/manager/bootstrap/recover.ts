@@ -7,10 +7,10 @@ import type { Storage } from '../../../storage/storage.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import type { Random } from '../../shared/random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
-import { beginTimeline } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';
 import { type ReplayFailure, readUnapplied, replayLog } from './replay.js';
 import { copyStopped, openStopped } from './stopped.js';
+import { beginTimeline } from './timeline.js';
 import {
   type CommandRef,
   findEffects,

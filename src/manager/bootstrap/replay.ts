@@ -1,15 +1,15 @@
-import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import { decodeConfiguration } from '../../../raft/codec.js';
+import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, plus } from '../../../raft/ids.js';
 import type { StateChange, Storage } from '../../../storage/storage.js';
 import { takeChanges } from '../../cluster/state/dirty-set.js';
 import { type ClusterState, createState } from '../../cluster/state/state.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { Epoch } from '../../model/ids.js';
+import { VERSIONS } from '../../model/versions.js';
 import { applyEntry, formatCommand, readBatch } from '../replica/apply-entry.js';
 import { requireSupportedVersion, restoreState } from '../replica/snapshots.js';
 import { FatalError, toFatalError } from '../shared/fatal-error.js';
-import { VERSIONS } from '../../model/versions.js';
 
 /** The manager's own `--event-retention` is not known here, so no event is deleted. */
 const KEEP_EVENTS = { ageMs: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY };

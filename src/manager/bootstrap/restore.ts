@@ -3,26 +3,26 @@ import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raf
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import { ACCESS_KEY, RECORD_VERSION, encodeRecord } from '../../cluster/codec/records.js';
+import { ACCESS_KEY, encodeRecord, RECORD_VERSION } from '../../cluster/codec/records.js';
+import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
-import { getNewestVersion, VERSIONS } from '../../model/versions.js';
+import { findValue } from '../../model/secret.js';
 import type { WallTime } from '../../model/time.js';
+import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import { formatTimeline } from '../../protocol/timeline.js';
-import { type Random, uuidBytes, randomString } from '../../shared/random.js';
+import { type Random, randomString, uuidBytes } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHeader } from '../backup/header.js';
-import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
+import { isSecretKey, type SecretValues } from '../backup/secrets.js';
 import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
-import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
-import { createTimelineEntries } from './timeline.js';
+import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
+import { encodeAddressBook, type ManagerEntry, parseAddressBook } from '../members/address-book.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
-import { findEntityKind, NODES, NODE_OWNERS, SECRETS } from '../../cluster/state/entities.js';
-import { findValue } from '../../model/secret.js';
-import { isSecretKey, type SecretValues } from '../backup/secrets.js';
+import { createTimelineEntries } from './timeline.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_GAP = 1000;

@@ -7,19 +7,19 @@ import {
   ALL_EVENTS_PREFIX,
   decodeAccess,
   decodeMeta,
-  encodeAccess,
   EVENT_LOG_KEY,
+  encodeAccess,
   META_KEY,
   USER_EVENTS_PREFIX,
 } from '../../cluster/codec/records.js';
-import { reconcile, type Reconciliation } from '../../cluster/salvage/reconcile.js';
+import { listMissingSecrets } from '../../cluster/queries/secrets.js';
+import { type Reconciliation, reconcile } from '../../cluster/salvage/reconcile.js';
 import { Records } from '../../cluster/salvage/records.js';
 import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { revision } from '../../model/ids.js';
-import { replay, replayLog, type StoredState } from './replay.js';
 import { describeUnset } from '../../model/secret.js';
-import { listMissingSecrets } from '../../cluster/queries/secrets.js';
+import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
   readonly records: Records;

@@ -12,14 +12,14 @@ import {
   encodeAccess,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
-import { packageVersion } from '../../shared/package.js';
 import { formatTimeline } from '../../protocol/timeline.js';
+import { packageVersion } from '../../shared/package.js';
 import { BACKUP_FORMAT, type BackupHeader } from '../backup/header.js';
 import { readKeyring } from '../keys/keyring.js';
 import { findManager, hasJoined, parseAddressBook } from '../members/address-book.js';
 import { ConfigError } from '../shared/config.js';
 import { requireNoQuorum } from './live-cluster.js';
-import { restore, type RestoreOptions } from './restore.js';
+import { type RestoreOptions, restore } from './restore.js';
 import { type SalvagedState, salvageState } from './salvage-state.js';
 
 /** What can be saved of a damaged data directory, for the operator who decides on it. */

@@ -16,10 +16,10 @@ import type { Timeline } from '../../protocol/timeline.js';
 import { type Random, randomString } from '../../shared/random.js';
 import {
   type AddressBook,
-  parseAddressBook,
   encodeAddressBook,
   findManager,
   type ManagerEntry,
+  parseAddressBook,
 } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 

@@ -1,5 +1,5 @@
 import type { Token } from '../../model/access.js';
-import { parseToken, type ParsedToken, formatToken } from '../../protocol/token.js';
+import { formatToken, type ParsedToken, parseToken } from '../../protocol/token.js';
 import type { Random } from '../../shared/random.js';
 import { readSecret, writeSecret } from './secrets.js';
 import { newToken } from './token.js';

@@ -1,14 +1,14 @@
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { CLUSTER_NAME, isManager, type TlsOptions } from '../../client/trust.js';
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { CertificateAuthority } from '../../model/access.js';
-import type { Logger } from '../../shared/logger.js';
-import type { CertificateResponse } from '../../protocol/schemas/access.js';
 import {
   type CertificateSubject,
   parseCertificateSubject,
 } from '../../protocol/certificate-subject.js';
+import type { CertificateResponse } from '../../protocol/schemas/access.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import { CERTIFICATE_TTL_MS, issueCertificate } from './certificates.js';
 import { isSecretDamaged, readSecret, writeSecret } from './secrets.js';

@@ -1,6 +1,6 @@
+import { SECRET_LENGTH } from '../../protocol/token.js';
 import { type Random, randomString } from '../../shared/random.js';
 import { hashSecret } from './token.js';
-import { SECRET_LENGTH } from '../../protocol/token.js';
 
 /** `credential` is `TOKEN_ID.SECRET`, for the browser. The cluster stores only `hash`. */
 export function newLogin(

@@ -1,11 +1,11 @@
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { KEYS } from '../../../storage/directory.js';
 import {
   readChecksummed,
   removeChecksummed,
   writeChecksummed,
 } from '../../../storage/checksummed-file.js';
+import { KEYS } from '../../../storage/directory.js';
 
 /** Only the manager's user may read the `keys` folder of a data directory. */
 const OWNER_ONLY = 0o600;

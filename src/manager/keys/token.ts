@@ -1,7 +1,7 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import type { Token } from '../../model/access.js';
-import { SECRET_LENGTH, type ParsedToken, formatToken } from '../../protocol/token.js';
+import { formatToken, type ParsedToken, SECRET_LENGTH } from '../../protocol/token.js';
 import { type Random, randomString } from '../../shared/random.js';
 
 const ID_LENGTH = 8;

@@ -1,44 +1,43 @@
-import { paceOf, toTokenBucket } from '../../model/rate.js';
-import { getApplication } from '../../cluster/queries/applications.js';
-import { findLocalImage } from '../../model/local-images.js';
+import { sameJson } from '../../cluster/codec/json.js';
 import { resolveReference } from '../../cluster/queries/addresses.js';
+import { getApplication } from '../../cluster/queries/applications.js';
+import { getStepKey, readHistory } from '../../cluster/queries/history.js';
+import { declaresPrefetch } from '../../cluster/queries/prefetch.js';
+import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
+import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
+import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
+import type { Services } from '../../cluster/state/services.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { toWallTime } from '../../model/dates.js';
 import type { NodeId } from '../../model/ids.js';
-import { toVolumeRef } from '../../model/volume.js';
+import { findLocalImage } from '../../model/local-images.js';
+import {
+  type FullTask,
+  MAX_JSON_DEPTH,
+  TASK_OPTIONS,
+  type Task,
+  type TaskSpec,
+} from '../../model/model.js';
+import { EMPTY_MAP } from '../../model/options/types.js';
+import { fillRun, getCombination } from '../../model/parameters.js';
+import { getGroupLimits, queueOf } from '../../model/queue.js';
+import { paceOf, toTokenBucket } from '../../model/rate.js';
 import {
   getVersion,
+  type Instance,
+  type InstanceTemplate,
   type Port,
   type PreflightOptions,
   type RunConfig,
   type Service,
-  type Instance,
-  type InstanceTemplate,
   type ServiceVersion,
 } from '../../model/service.js';
-import type { Services } from '../../cluster/state/services.js';
-import {
-  MAX_JSON_DEPTH,
-  TASK_OPTIONS,
-  type FullTask,
-  type Task,
-  type TaskSpec,
-} from '../../model/model.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
-import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
-import { getGroupLimits, queueOf } from '../../model/queue.js';
-import { countCharacters, measureJson } from '../shared/json-size.js';
-import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
-import { fillRun, getCombination } from '../../model/parameters.js';
-import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
-import { measureView } from '../shared/page-size.js';
-import { toWallTime } from '../../model/dates.js';
-import { EMPTY_MAP } from '../../model/options/types.js';
-import { getStepKey, readHistory } from '../../cluster/queries/history.js';
-import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
-import { volumesOf } from '../../model/volume.js';
-import { sameJson } from '../../cluster/codec/json.js';
 import { hasRule } from '../../model/versions.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { declaresPrefetch } from '../../cluster/queries/prefetch.js';
+import { toVolumeRef, volumesOf } from '../../model/volume.js';
+import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import { countCharacters, measureJson } from '../shared/json-size.js';
+import { measureView } from '../shared/page-size.js';
 import { withSecrets } from './assigned-secrets.js';
 
 /** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */

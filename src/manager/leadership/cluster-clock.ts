@@ -20,10 +20,10 @@
  * Reasons: docs/decisions/time.md#two-clocks.
  */
 
-import type { Clock } from '../../shared/clock.js';
 import type { Command } from '../../model/command.js';
-import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { ClockSegment } from '../../model/dates.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
+import type { Clock } from '../../shared/clock.js';
 import { MAX_CLOCK_SKEW_MS } from './wall-clocks.js';
 
 /** The maximum rate at which the cluster time is adjusted towards the date: 3.6 s in an hour. */

@@ -1,8 +1,8 @@
+import type { ClusterEvent } from '../../cluster/state/state.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.js';
-import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
-import type { ClusterEvent } from '../../cluster/state/state.js';
 import type { Preemptor } from '../../model/preemption.js';
+import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
 
 type Finished = Extract<ClusterEvent, { type: 'finished' }>;
 

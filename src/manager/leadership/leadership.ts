@@ -1,61 +1,61 @@
-import type { NodeUsage } from '../../model/node-usage.js';
-import { NeededImages } from './needed-images.js';
-import { serviceController } from './controllers/services.js';
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
+import { queueView } from '../../cluster/queries/queues.js';
+import type { ClusterEvent } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { isAtMostOnce } from '../../model/attempts.js';
 import type { Command, CommandBatch, ReportItem } from '../../model/command.js';
+import type { NodeId, Session } from '../../model/ids.js';
+import { unreachable } from '../../model/invariant.js';
+import { isJob } from '../../model/kind.js';
 import { leaseWaitMs } from '../../model/lease.js';
 import { NO_RESULT, type Task } from '../../model/model.js';
-import type { NodeId, Session } from '../../model/ids.js';
-import type { ClusterEvent } from '../../cluster/state/state.js';
-import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/workers.js';
+import type { NodeUsage } from '../../model/node-usage.js';
 import type { MonotonicTime } from '../../model/time.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
+import type { AssignmentUpdate, RegisterBody } from '../../protocol/schemas/workers.js';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import type { ControllerName } from '../shared/config.js';
+import type { DiskLevel } from '../shared/disk-space.js';
 import { BulkChanges } from './bulk-changes.js';
-import { TaskUsages } from './task-usage.js';
-import { WaitSets } from './wait-sets.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
-import type { DiskLevel } from '../shared/disk-space.js';
+import { agentTokenController } from './controllers/agent-tokens.js';
+import { dateController, timerController } from './controllers/clocks.js';
+import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
+import { diskController } from './controllers/disks.js';
+import { revocationController } from './controllers/exclusive.js';
+import { flagsController } from './controllers/flags.js';
+import { hostController } from './controllers/hosts.js';
+import { handoffController, leaseController } from './controllers/leases.js';
+import { PlacementController } from './controllers/placement.js';
+import { preemptionController } from './controllers/preemption.js';
+import { proxyController } from './controllers/proxy.js';
+import { rateLimitController } from './controllers/rate-limits.js';
+import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
+import {
+  ControllerRunner,
+  callController,
+  controllerError,
+  type NamedController,
+} from './controllers/runner.js';
+import { scheduleController } from './controllers/schedules.js';
+import { serviceController } from './controllers/services.js';
+import { stateLimitController } from './controllers/state-limit.js';
+import { timeoutController } from './controllers/timeouts.js';
+import { versionController } from './controllers/version.js';
+import { volumeController } from './controllers/volumes.js';
+import { workflowController } from './controllers/workflows.js';
 import { HandlerHistory } from './handlers-seen.js';
 import type { HandoffCache } from './handoff-cache.js';
 import { Liveness, livenessOptions } from './liveness.js';
-import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
-import { rateLimitController } from './controllers/rate-limits.js';
-import type { QueueView } from '../../protocol/schemas/queues.js';
-import { queueView } from '../../cluster/queries/queues.js';
-import { timeoutController } from './controllers/timeouts.js';
-import { scheduleController } from './controllers/schedules.js';
-import { type Watch, Watches, toStopRequest } from './watches.js';
-import { handoffController, leaseController } from './controllers/leases.js';
-import { revocationController } from './controllers/exclusive.js';
-import { diskController } from './controllers/disks.js';
-import { dateController, timerController } from './controllers/clocks.js';
-import { agentTokenController } from './controllers/agent-tokens.js';
-import { versionController } from './controllers/version.js';
+import { NeededImages } from './needed-images.js';
 import { NodeFailures } from './node-failures.js';
-import { PlacementController } from './controllers/placement.js';
-import type { ControllerName } from '../shared/config.js';
-import {
-  callController,
-  controllerError,
-  ControllerRunner,
-  type NamedController,
-} from './controllers/runner.js';
-import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
-import { unreachable } from '../../model/invariant.js';
+import { recallPrefetched } from './prefetch-recalls.js';
 import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
-import { flagsController } from './controllers/flags.js';
-import { proxyController } from './controllers/proxy.js';
-import { stateLimitController } from './controllers/state-limit.js';
-import { workflowController } from './controllers/workflows.js';
-import { isJob } from '../../model/kind.js';
-import { hostController } from './controllers/hosts.js';
-import { preemptionController } from './controllers/preemption.js';
-import { volumeController } from './controllers/volumes.js';
-import { type Alert, createAlert } from '../../model/alert.js';
-import { recallPrefetched } from './prefetch-recalls.js';
-import { isAtMostOnce } from '../../model/attempts.js';
+import { TaskUsages } from './task-usage.js';
+import { WaitSets } from './wait-sets.js';
+import { toStopRequest, type Watch, Watches } from './watches.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;

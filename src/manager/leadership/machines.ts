@@ -1,13 +1,13 @@
-import type { ClusterFlags } from '../shared/cluster-flags.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
-import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../model/time.js';
+import type { MachineStatus } from '../peers/transport.js';
+import type { ClusterFlags } from '../shared/cluster-flags.js';
 import {
+  compareLevels,
   type DiskLevel,
   getCapacityBytes,
   getDiskLevel,
-  compareLevels,
   isAtLeast,
   safeWriteRate,
 } from '../shared/disk-space.js';

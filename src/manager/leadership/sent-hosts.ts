@@ -1,8 +1,8 @@
-import { isSame } from '../../cluster/queries/services.js';
-import { type ApplicationHosts, type HostEntry, joinsNetwork } from '../../model/addresses.js';
 import { listHosts } from '../../cluster/queries/addresses.js';
 import { getApplication } from '../../cluster/queries/applications.js';
+import { isSame } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { type ApplicationHosts, type HostEntry, joinsNetwork } from '../../model/addresses.js';
 import type { Task } from '../../model/model.js';
 
 /** The host names that one worker was sent, for the applications whose containers it was given. */

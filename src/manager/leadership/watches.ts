@@ -1,11 +1,14 @@
+import { toAssignment } from '../../cluster/queries/views.js';
+import { getVolumeChanges } from '../../cluster/queries/volumes.js';
+import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
+import type { TextReader } from '../../cluster/state/texts.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
+import type { HostEntry } from '../../model/addresses.js';
 import { getStopCause, isAtMostOnce, type StopCause } from '../../model/attempts.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
-import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
 import type { Task } from '../../model/model.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { MonotonicTime } from '../../model/time.js';
-import { toAssignment } from '../../cluster/queries/views.js';
 import type {
   Assignment,
   AssignmentUpdate,
@@ -14,9 +17,6 @@ import type {
 } from '../../protocol/schemas/workers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
 import { SentHosts } from './sent-hosts.js';
-import type { HostEntry } from '../../model/addresses.js';
-import { getVolumeChanges } from '../../cluster/queries/volumes.js';
-import type { TextReader } from '../../cluster/state/texts.js';
 
 export interface WatchSource {
   readonly term: number;

@@ -3,10 +3,10 @@ import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import {
   type AddressBook,
   canFollow,
-  parseAddressBook,
   EMPTY_BOOK,
   findManager,
   type ManagerEntry,
+  parseAddressBook,
 } from './address-book.js';
 import { KnownVersions } from './versions.js';
 

@@ -2,9 +2,9 @@ import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import {
   type AddressBook,
-  parseAddressBook,
   encodeAddressBook,
   hasJoined,
+  parseAddressBook,
 } from './address-book.js';
 
 /** More voters only make every write slower. */

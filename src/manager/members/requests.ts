@@ -4,12 +4,12 @@ import { majority } from '../../../raft/quorum.js';
 import type { ErrorCode } from '../../protocol/errors.js';
 import {
   type AddressBook,
-  parseAddressBook,
   findManagerByName,
   hasJoined,
   type ManagerEntry,
+  parseAddressBook,
 } from './address-book.js';
-import { type Reachability, toTarget, MAX_VOTERS } from './reconcile.js';
+import { MAX_VOTERS, type Reachability, toTarget } from './reconcile.js';
 
 /** A pure function from the newest configuration to a target membership, or a rejection. */
 export type MemberChangeRequest<Health = PeerHealth> = (

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
-import { parseAddressBook, wasRemoved, NO_TIMELINE } from '../members/address-book.js';
-import type { Members } from '../members/members.js';
 import { compareTimelines, formatTimeline } from '../../protocol/timeline.js';
+import { NO_TIMELINE, parseAddressBook, wasRemoved } from '../members/address-book.js';
+import type { Members } from '../members/members.js';
 import type { Handshake, RejectionCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 

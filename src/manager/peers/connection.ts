@@ -1,10 +1,10 @@
 import type { Socket } from 'node:net';
 import {
-  MAX_FRAME_BYTES,
+  encodeFrameHeader,
   type FrameFault,
   FrameReader,
   type FrameType,
-  encodeFrameHeader,
+  MAX_FRAME_BYTES,
   MAX_HANDSHAKE_BYTES,
   PREAMBLE,
 } from './frames.js';

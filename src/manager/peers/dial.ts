@@ -1,22 +1,22 @@
 import { connect, type Socket } from 'node:net';
-import { type TLSSocket, connect as connectTls } from 'node:tls';
+import { connect as connectTls, type TLSSocket } from 'node:tls';
 import type { ServerId } from '../../../raft/ids.js';
+import { parseEndpoint } from '../../shared/endpoint.js';
+import type { Endpoint } from '../shared/config.js';
+import { checkPeer } from './check-peer.js';
 import { PeerConnection } from './connection.js';
 import type { FrameType } from './frames.js';
 import {
-  type Handshake,
+  type ConnectionPurpose,
   decodeRejection,
   decodeWelcome,
   encodeJson,
+  type Handshake,
   type Hello,
   isFatal,
-  type ConnectionPurpose,
 } from './handshake.js';
-import { checkPeer } from './check-peer.js';
-import type { Endpoint } from '../shared/config.js';
-import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
-import { parseEndpoint } from '../../shared/endpoint.js';
 import type { PeerContext } from './peer-context.js';
+import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.js';
 
 export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */

@@ -1,7 +1,7 @@
-import type { ClusterFlags } from '../shared/cluster-flags.js';
-import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
+import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import type { ClusterFlags } from '../shared/cluster-flags.js';
 import type { DiskSpace } from '../shared/disk-space.js';
 import { decodeJson, encodeJson } from './handshake.js';
 import type { DigestReport, HandoffState, MachineStatus, StateDigest } from './transport.js';

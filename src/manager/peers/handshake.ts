@@ -2,7 +2,7 @@ import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
 import { MAX_HANDSHAKE_BYTES } from './frames.js';
-import { MAX_EARLIER_BOOTS, type SeenBoots, type BootRecord } from './starts.js';
+import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './starts.js';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
 export type ConnectionPurpose = 'messages' | 'snapshot';

@@ -1,15 +1,15 @@
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { encodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Timer } from '../../shared/clock.js';
 import { jitter } from '../../shared/random.js';
-import { encodeHandoff, encodeMachineStatus, encodeWorkerHeartbeats } from './handoff.js';
 import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
+import type { FrameType } from './frames.js';
+import { encodeHandoff, encodeMachineStatus, encodeWorkerHeartbeats } from './handoff.js';
 import { encodeBoots } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
-import type { FrameType } from './frames.js';
 import type { HandoffState, MachineStatus } from './transport.js';
 
 /** A reconnecting link to one peer. Drops and reports messages while it is down or full. */

@@ -3,22 +3,22 @@ import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
+import type { Endpoint } from '../shared/config.js';
+import { checkPeer, recordBoots } from './check-peer.js';
 import { PeerConnection } from './connection.js';
 import { FrameProgress } from './frame-progress.js';
 import type { FrameType } from './frames.js';
-import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
+import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
 import {
-  decodeHello,
   decodeBoots,
+  decodeHello,
   encodeJson,
   type Hello,
   type RejectionCode,
 } from './handshake.js';
-import { checkPeer, recordBoots } from './check-peer.js';
-import type { Endpoint } from '../shared/config.js';
 import type { PeerContext } from './peer-context.js';
 import { SnapshotReceiver } from './snapshot-stream.js';
+import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.js';
 
 /** Accepts connections from other managers. Each must begin with a small, timely handshake. */
 export class PeerServer {

@@ -1,19 +1,19 @@
-import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
+import { getNewestVersion } from '../../model/versions.js';
+import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import { atNextPeriod, type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { type Random, systemRandom } from '../../shared/random.js';
-import { getNewestVersion } from '../../model/versions.js';
 import { wasRemoved } from '../members/address-book.js';
 import type { Addresses, Members } from '../members/members.js';
-import { LimitedLog } from '../shared/log-limit.js';
 import type { Endpoint } from '../shared/config.js';
+import { LimitedLog } from '../shared/log-limit.js';
 import type { FatalCode } from './handshake.js';
 import {
-  DEFAULT_PEER_LIMITS,
   createPeerStats,
+  DEFAULT_PEER_LIMITS,
   type PeerContext,
   type PeerLimits,
   type PeerStats,
@@ -21,8 +21,8 @@ import {
 import { PeerLink } from './peer-link.js';
 import { PeerServer } from './peer-server.js';
 import { sendSnapshotTo } from './snapshot-stream.js';
+import { BootCounters, type BootRecord, type BootStore } from './starts.js';
 import type { PeerKeys } from './tls.js';
-import { type BootRecord, type BootStore, BootCounters } from './starts.js';
 import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
 
 export interface TcpTransportOptions {

@@ -1,7 +1,7 @@
 import type { TLSSocket } from 'node:tls';
-import type { Clock } from '../../shared/clock.js';
-import { isTimeError, formatValidityError } from '../keys/certificate-time.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
+import type { Clock } from '../../shared/clock.js';
+import { formatValidityError, isTimeError } from '../keys/certificate-time.js';
 import type { RejectionCode } from './handshake.js';
 
 /** Certificates for mutual TLS on the peer port. Servers and clients use the same ones. */

@@ -1,13 +1,13 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
-import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { applyBatch } from '../../cluster/commands/apply.js';
+import { decodeBatch } from '../../cluster/commands/command-batch.js';
+import { getRule } from '../../cluster/commands/table.js';
 import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
 import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { asTooOld } from '../shared/too-old.js';
-import { getRule } from '../../cluster/commands/table.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {

@@ -4,13 +4,13 @@ import type { RaftEvent } from '../../../raft/event.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import { decodeConfiguration, type Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { Clock } from '../../shared/clock.js';
 import { backlogBytes } from '../../cluster/state/usage.js';
-import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime } from '../../model/time.js';
-import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
+import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
 import type { GroupCommit, StateWrite } from './group-commit.js';
 import type { LeaderRole } from './leader-role.js';
 import type { Proposals } from './proposals.js';
@@ -18,10 +18,10 @@ import type { Reads } from './reads.js';
 import type { ReplicaCounters } from './replica-stats.js';
 import type { Snapshots } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
+import { hasTooManyTexts } from './state-writer.js';
 import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import { ApplyPacer } from './write-pacer.js';
-import { hasTooManyTexts } from './state-writer.js';
 
 /** No entry is applied while more payloads than this wait for the disk. */
 const MAX_UNFLUSHED_BYTES = 32 << 20;

@@ -1,5 +1,5 @@
-import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { WriteRequest } from '../../../raft/effects.js';
+import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import type { StateChange, Storage } from '../../../storage/storage.js';
 

@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { MonotonicTime } from '../../model/time.js';
 import type { RaftStatus } from '../../../raft/index.js';
+import type { MonotonicTime } from '../../model/time.js';
 
 interface Peer {
   /** The peer has all entries that the log held at this time. */

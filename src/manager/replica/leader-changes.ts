@@ -1,9 +1,9 @@
 import type { RaftEvent } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
+import type { MonotonicTime } from '../../model/time.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import type { MonotonicTime } from '../../model/time.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import { RecentDurations } from './recent-durations.js';

@@ -1,16 +1,16 @@
-import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import type { ServerId } from '../../../raft/ids.js';
+import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import type { MonotonicTime, WallTime } from '../../model/time.js';
 import { Machines, REPORT_TTL_MS } from '../leadership/machines.js';
 import { MAX_CLOCK_SKEW_MS } from '../leadership/wall-clocks.js';
 import type { DigestReport, MachineStatus } from '../peers/transport.js';
+import type { ClusterFlags, ManagerFlags } from '../shared/cluster-flags.js';
 import {
   type DiskLevel,
   type DiskSpace,
-  isAtLeast,
   getDiskLevel,
+  isAtLeast,
   safeWriteRate,
 } from '../shared/disk-space.js';
 import { ProxyPolls } from '../shared/proxy-polls.js';

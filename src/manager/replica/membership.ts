@@ -2,19 +2,19 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { RaftStatus } from '../../../raft/index.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
+import { reconcile } from '../members/reconcile.js';
 import {
-  type PeerHealth,
-  move,
   type MemberChangeRequest,
   type MembershipDecision,
+  move,
+  type PeerHealth,
 } from '../members/requests.js';
-import { reconcile } from '../members/reconcile.js';
 import { ReplicationLag } from './lag.js';
 
 export interface MembershipHost {

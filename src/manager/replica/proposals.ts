@@ -1,9 +1,9 @@
 import Denque from 'denque';
-import { MAX_BATCH_BYTES } from '../shared/pack-reads.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { CommandBatch, Command, Outcome } from '../../model/command.js';
+import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import { MAX_BATCH_BYTES } from '../shared/pack-reads.js';
 
 /** One call of propose(). Its commands are always in the same batch. */
 interface Proposal {

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../shared/clock.js';
 import type { ProbedHealth } from '../members/requests.js';
-import { isAtLeast, getDiskLevel } from '../shared/disk-space.js';
+import { getDiskLevel, isAtLeast } from '../shared/disk-space.js';
 import { formatDivergence } from './errors.js';
 import type { Replica } from './replica.js';
 

@@ -40,19 +40,20 @@ import { createEffects, type Raft, type RaftStatus } from '../../../raft/index.j
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
-import { type Clock, sleep } from '../../shared/clock.js';
 import { readPayload } from '../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../cluster/state/state.js';
+import { hasTexts, readTexts, type TextReader } from '../../cluster/state/texts.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
+import { type Clock, sleep } from '../../shared/clock.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { ManagerEntry } from '../members/address-book.js';
-import type { QueueRecorder } from '../shared/queue-recorder.js';
 import type { Members } from '../members/members.js';
 import type { ManagerConfig } from '../shared/config.js';
+import type { QueueRecorder } from '../shared/queue-recorder.js';
 import { SLICE_MS, type WorkClass } from '../shared/work-queue.js';
 import {
   bootstrappingError,
@@ -61,10 +62,9 @@ import {
   noLeaderError,
   stoppingError,
 } from './errors.js';
-import { type Parts, type ReplicaOptions, collectStats, createCore, createParts } from './parts.js';
+import { collectStats, createCore, createParts, type Parts, type ReplicaOptions } from './parts.js';
 import type { ProposalClass } from './proposals.js';
 import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
-import { hasTexts, readTexts, type TextReader } from '../../cluster/state/texts.js';
 
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */

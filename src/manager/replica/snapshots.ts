@@ -7,12 +7,12 @@ import {
   type Storage,
   StorageError,
 } from '../../../storage/storage.js';
-import type { Clock, Timer } from '../../shared/clock.js';
 import { FINISHED_RANGE } from '../../cluster/codec/records.js';
 import type { FinishedTasks, RecordLookup } from '../../cluster/state/finished.js';
-import { StateRestorer, RESTORE_RANGES } from '../../cluster/state/restore.js';
-import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
+import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { formatTooOld } from '../members/versions.js';
 import type { IncomingChunks, PeerTransport } from '../peers/transport.js';

@@ -1,14 +1,14 @@
 import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Clock } from '../../shared/clock.js';
-import { markDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
+import { dirtyCount, markDurable, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { getTextBudget, hasLargeBacklog } from '../../cluster/state/usage.js';
+import type { Clock } from '../../shared/clock.js';
 import { fraction, type Random } from '../../shared/random.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';
-import { getTextBudget, hasLargeBacklog } from '../../cluster/state/usage.js';
 import { type AppliedLog, LogCompaction } from './log-compaction.js';
 
 /** If more tasks have changed, they are written without waiting for flushIntervalMs. */

@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import { RecentDurations } from './recent-durations.js';
 
 /**

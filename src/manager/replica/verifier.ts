@@ -27,17 +27,17 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import { type LocalSnapshot, type Storage, StorageError } from '../../../storage/storage.js';
-import type { Clock } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import { type Alert, createAlert } from '../../model/alert.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import type { DigestReport, StateDigest } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { computeDigest } from './digest.js';
 import { judgeDigests, type Verdict } from './verdict.js';
-import { type Alert, createAlert } from '../../model/alert.js';
 
 /** The revisions whose digests are kept, for managers that reach them late. */
 const MAX_ROUNDS = 16;

@@ -1,10 +1,10 @@
-import { type Clock, sleep } from '../../shared/clock.js';
-import type { MonotonicTime } from '../../model/time.js';
-import { QuorateError } from '../../protocol/errors.js';
 import { getRule } from '../../cluster/commands/table.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
 import type { Command, Outcome } from '../../model/command.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { type Clock, sleep } from '../../shared/clock.js';
 import { isAtLeast } from '../shared/disk-space.js';
 import { nearlyFullError, noDiskSpaceError } from './errors.js';
 import type { MachineMonitor } from './machine-monitor.js';

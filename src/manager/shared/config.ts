@@ -1,8 +1,8 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Retention } from '../../cluster/state/event-log.js';
-import type { Endpoint } from '../../shared/endpoint.js';
 import { formatExactDuration } from '../../model/durations.js';
 import { DEFAULT_RETRY_WINDOW_MS } from '../../protocol/routes.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 
 export type { Endpoint };
 

@@ -1,8 +1,8 @@
 import { getHeapStatistics } from 'node:v8';
 import {
   getEnvironmentData,
-  resourceLimits,
   type ResourceLimits,
+  resourceLimits,
   setEnvironmentData,
 } from 'node:worker_threads';
 

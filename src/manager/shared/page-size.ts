@@ -1,6 +1,6 @@
-import { countCharacters, measureJson } from './json-size.js';
 import type { SerializedValue } from '../../model/payload.js';
 import { decodeToJson, findHolders } from '../../shared/payload.js';
+import { countCharacters, measureJson } from './json-size.js';
 
 /**
  * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and

@@ -1,4 +1,5 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
+import type { TryOutcome } from '../../model/attempts.js';
 import { lastClockSegment, toWallTime } from '../../model/dates.js';
 import { isJob } from '../../model/kind.js';
 import { MAX_QUEUES } from '../../model/queue.js';
@@ -6,7 +7,6 @@ import type { Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { QueueHistory, Throughput, ThroughputRange } from '../../protocol/schemas/overview.js';
 import type { QueueActivityView } from '../../protocol/schemas/queues.js';
-import type { TryOutcome } from '../../model/attempts.js';
 import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.js';
 import { addFigures, Bucket, createFigures, type Figures } from './queue-figures.js';
 

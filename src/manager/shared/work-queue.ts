@@ -24,9 +24,9 @@
  */
 
 import Denque from 'denque';
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 
 export const WORK_CLASSES = ['worker', 'request', 'submit'] as const;
 export type WorkClass = (typeof WORK_CLASSES)[number];

@@ -3,7 +3,7 @@
  * Some need a *grant*: a text such as `cap=NET_ADMIN`, which the worker's operator gives to `--grant`.
  */
 import { option, type Values, type ValueType } from './option.js';
-import { adjust, boolean, list, map, type MapOf, sortedKeys, text } from './types.js';
+import { adjust, boolean, list, type MapOf, map, sortedKeys, text } from './types.js';
 
 const CAPABILITY = '[A-Za-z_]{3,32}';
 const DEVICE = '/dev/[^:\\s]{1,255}';

@@ -1,19 +1,20 @@
 /** The options of programs and containers: the fields of a task's `run`. */
+
+import { ENGINE_ROWS } from './engine.js';
 import { type InputOf, option, type ValueType } from './option.js';
 import {
   adjust,
   boolean,
   duration,
   list,
-  map,
   type MapOf,
+  map,
   object,
   oneOf,
   size,
   sortedKeys,
   text,
 } from './types.js';
-import { ENGINE_ROWS } from './engine.js';
 import { ULIMITS } from './ulimits.js';
 
 export const WORDS = list(text({ maxLength: 131_072 }), 4096);

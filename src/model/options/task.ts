@@ -1,5 +1,8 @@
 /** The options of a task. README.md says how to add one. */
-import { VOLUME_NAME_PATTERN, DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN } from '../ids.js';
+
+import { formatExactDuration } from '../durations.js';
+import { DEVICE_KIND_PATTERN, SECRET_NAME_PATTERN, VOLUME_NAME_PATTERN } from '../ids.js';
+import { MAX_LEASE_DURATION_MS } from '../lease.js';
 import {
   formatOptions,
   having,
@@ -8,6 +11,7 @@ import {
   type TimeFormatter,
   type Values,
 } from './option.js';
+import { ROWS_BY_RUN_TYPE } from './run.js';
 import {
   adjust,
   boolean,
@@ -15,8 +19,8 @@ import {
   id,
   integer,
   list,
-  map,
   type MapOf,
+  map,
   nullable,
   number,
   object,
@@ -27,9 +31,6 @@ import {
   text,
   time,
 } from './types.js';
-import { formatExactDuration } from '../durations.js';
-import { MAX_LEASE_DURATION_MS } from '../lease.js';
-import { ROWS_BY_RUN_TYPE } from './run.js';
 
 const LABEL_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$';
 export const LABEL = text({ minLength: 1, maxLength: 128, pattern: LABEL_PATTERN });

@@ -3,8 +3,8 @@ import { formatExactDuration, toMilliseconds } from '../durations.js';
 import { ID_PATTERN } from '../ids.js';
 import type { ClusterTime } from '../time.js';
 import {
-  findProblem,
   documentRow,
+  findProblem,
   formatOptions,
   type InputOf,
   type Inputs,

@@ -1,6 +1,6 @@
 /** The resource limits of a container (getrlimit(2)), as Compose writes them. */
 import { option, type ValueType } from './option.js';
-import { adjust, integer, map, type MapOf, object, sortedKeys } from './types.js';
+import { adjust, integer, type MapOf, map, object, sortedKeys } from './types.js';
 
 export const ULIMIT_PATTERN =
   '^(core|cpu|data|fsize|locks|memlock|msgqueue|nice|nofile|nproc|rss|rtprio|rttime|sigpending|stack)$';

@@ -1,4 +1,4 @@
-import { ADMIN, type Route, PUBLIC } from './route.js';
+import { ADMIN, PUBLIC, type Route } from './route.js';
 
 export const accessRoutes = {
   setRecoveryKey: {

@@ -1,4 +1,4 @@
-import { ADMIN, type Route, CLUSTER_OPERATE, CLUSTER_READ, LEADER_READ, PUBLIC } from './route.js';
+import { ADMIN, CLUSTER_OPERATE, CLUSTER_READ, LEADER_READ, PUBLIC, type Route } from './route.js';
 
 export const clusterRoutes = {
   getLeader: {

@@ -1,4 +1,4 @@
-import { type Route, CLUSTER_OPERATE, CLUSTER_READ } from './route.js';
+import { CLUSTER_OPERATE, CLUSTER_READ, type Route } from './route.js';
 
 /** The calls of workers. */
 const WORKER = {

@@ -1,4 +1,4 @@
-import { type Route, LEADER_READ, OPERATE } from './route.js';
+import { LEADER_READ, OPERATE, type Route } from './route.js';
 
 export const queueRoutes = {
   pause: {

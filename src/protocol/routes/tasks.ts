@@ -1,4 +1,4 @@
-import { READ, type Route, SUBMIT, LEADER_READ, OPERATE } from './route.js';
+import { LEADER_READ, OPERATE, READ, type Route, SUBMIT } from './route.js';
 
 /** The most ids in the filter of `cancelTasks` and `retryTasks`. */
 export const MAX_BULK_IDS = 10_000;

@@ -1,8 +1,8 @@
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../../model/access.js';
-import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
 import { HOST_GRANT_PATTERN } from '../../model/route.js';
-import { Duration, Id, Labels, QueuePatterns, Closed } from './common.js';
+import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
+import { Closed, Duration, Id, Labels, QueuePatterns } from './common.js';
 
 const RoleSchema = Type.Enum([...ROLES]);
 const TimeOrNull = Type.Union([

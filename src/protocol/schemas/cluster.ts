@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable, closed, Closed } from './common.js';
+import { Closed, closed, Id, Nullable } from './common.js';
 
 /** The id of a cluster and its timeline (timeline.ts). */
 export const ClusterRefSchema = Type.Object({

@@ -5,11 +5,11 @@ import {
   ID_PATTERN,
   SECRET_NAME_PATTERN,
 } from '../../model/ids.js';
-import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/scope.js';
 import type { Resources } from '../../model/model.js';
+import { mapRows } from '../../model/options/option.js';
 import { LABEL, RESOURCES, TASK_ROWS } from '../../model/options/task.js';
 import { duration, time } from '../../model/options/types.js';
-import { mapRows } from '../../model/options/option.js';
+import { MAX_SCOPE_PATTERNS, SCOPE_PATTERN } from '../../model/scope.js';
 import type { FieldPath } from '../errors.js';
 
 export const closed = { additionalProperties: false } as const;

@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type { EventType, EventAction } from '../../model/event-types.js';
+import type { EventAction, EventType } from '../../model/event-types.js';
 import { Id } from './common.js';
 import { PreemptorSchema } from './tasks.js';
 

@@ -1,6 +1,6 @@
 import { type Static, Type } from 'typebox';
+import { Closed, Duration, Query } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';
-import { Duration, Closed, Query } from './common.js';
 
 const Offset = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputSegments, outputBase64, outputTimes } = AttemptResultSchema.properties;

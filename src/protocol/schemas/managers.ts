@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { Id, Nullable, closed, Closed } from './common.js';
+import { Closed, closed, Id, Nullable } from './common.js';
 
 /** The schemas for managers: their identity, their addresses, and how one joins. */
 

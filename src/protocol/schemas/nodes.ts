@@ -1,7 +1,7 @@
-import type { NodeUsage } from '../../model/node-usage.js';
 import { type Static, Type } from 'typebox';
+import type { NodeUsage } from '../../model/node-usage.js';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
-import { DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema, closed } from './common.js';
+import { closed, DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema } from './common.js';
 import { AttemptOutcomeSchema } from './tasks.js';
 
 const Allowed = Type.Unsafe<readonly string[]>(

@@ -1,10 +1,10 @@
 import { type Static, Type } from 'typebox';
-import { ManagerViewSchema } from './managers.js';
-import { QueueViewSchema } from './queues.js';
+import { AlertsSchema } from './alerts.js';
 import { ClusterViewSchema } from './cluster.js';
 import { Nullable } from './common.js';
+import { ManagerViewSchema } from './managers.js';
+import { QueueViewSchema } from './queues.js';
 import { ErrorChainSchema } from './tasks.js';
-import { AlertsSchema } from './alerts.js';
 
 const Counts = Type.Array(Type.Integer());
 

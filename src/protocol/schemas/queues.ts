@@ -1,9 +1,9 @@
 import { type Static, Type } from 'typebox';
+import { FINISHED_STATES } from '../../model/model.js';
+import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.js';
 import { PENDING_REASONS, type QueueSettings } from '../../model/queue.js';
 import { ClusterViewSchema } from './cluster.js';
 import { Nullable } from './common.js';
-import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.js';
-import { FINISHED_STATES } from '../../model/model.js';
 
 const byName = <Name extends string, Value>(names: readonly Name[], get: (name: Name) => Value) =>
   Object.fromEntries(names.map((name) => [name, get(name)])) as Record<Name, Value>;

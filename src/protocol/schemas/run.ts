@@ -1,7 +1,7 @@
 import { Type } from 'typebox';
 import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
-import { Id, closed, Closed } from './common.js';
+import { Closed, closed, Id } from './common.js';
 import { requestFields } from './options.js';
 
 const EncodedPayloadSchema = Type.Object(

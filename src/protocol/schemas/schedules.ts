@@ -1,12 +1,12 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../../model/ids.js';
-import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
-import { Application, Closed } from './common.js';
-import { RUN_OUTCOMES } from '../../model/schedule.js';
 import { omitTimeOptions } from '../../model/model.js';
-import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
 import { SCHEDULE_ROWS, SCHEDULED_TASK_ROWS } from '../../model/options/schedule.js';
+import { RUN_OUTCOMES } from '../../model/schedule.js';
+import { Application, Closed } from './common.js';
 import { requestFields, viewFields } from './options.js';
+import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
+import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
 
 /** The options of a task, without those that make sense for a single task only. */
 const ScheduledTaskSchema = Closed(

@@ -1,32 +1,9 @@
-import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
-import { IMAGE_PIN_PATTERN } from '../../model/local-images.js';
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN } from '../../model/ids.js';
-import {
-  HEALTH_STATES,
-  INSTANCE_STATES,
-  MAX_SERVICES,
-  PORT_NAME_PATTERN,
-  ROLLOUT_STATES,
-  SERVICE_ID_PATTERN,
-} from '../../model/service.js';
-import { MAX_ROUTE_HOSTS, PATH_PREFIX_PATTERN, ROUTE_HOST_PATTERN } from '../../model/route.js';
-import { MAX_IMAGE_CHARS } from '../image-name.js';
-import { QueueOptionsSchema } from './queues.js';
-import { ScheduleBodySchema } from './schedules.js';
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
+import { IMAGE_PIN_PATTERN } from '../../model/local-images.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
-import {
-  Application,
-  Id,
-  Label,
-  Nullable,
-  SecretName,
-  closed,
-  Closed,
-  Query,
-  RequestId,
-} from './common.js';
 import {
   BEFORE_ROLLOUT_ROWS,
   CHECK_ROWS,
@@ -35,8 +12,31 @@ import {
   MAX_REPLICAS,
   SERVICE_ROWS,
 } from '../../model/options/service.js';
-import { requestFields } from './options.js';
+import { MAX_ROUTE_HOSTS, PATH_PREFIX_PATTERN, ROUTE_HOST_PATTERN } from '../../model/route.js';
 import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.js';
+import {
+  HEALTH_STATES,
+  INSTANCE_STATES,
+  MAX_SERVICES,
+  PORT_NAME_PATTERN,
+  ROLLOUT_STATES,
+  SERVICE_ID_PATTERN,
+} from '../../model/service.js';
+import { MAX_IMAGE_CHARS } from '../image-name.js';
+import {
+  Application,
+  Closed,
+  closed,
+  Id,
+  Label,
+  Nullable,
+  Query,
+  RequestId,
+  SecretName,
+} from './common.js';
+import { requestFields } from './options.js';
+import { QueueOptionsSchema } from './queues.js';
+import { ScheduleBodySchema } from './schedules.js';
 import { ApplicationSecretName } from './secrets.js';
 
 const MAX_PORTS = 16;

@@ -1,13 +1,13 @@
 /** The lines of the NDJSON responses, for the OpenAPI document. */
 import { type TSchema, Type } from 'typebox';
-import { AuditEventSchema } from './events.js';
+import { WORKER_ROWS } from '../../model/options/task.js';
 import { Nullable, ResourcesSchema } from './common.js';
+import { AuditEventSchema } from './events.js';
+import { viewFields } from './options.js';
 import { RunSchema } from './run.js';
 import { TaskViewFields } from './tasks.js';
-import { type Assignment, HistoryPageSchema } from './workers.js';
-import { viewFields } from './options.js';
-import { WORKER_ROWS } from '../../model/options/task.js';
 import { VolumeRefSchema } from './volumes.js';
+import { type Assignment, HistoryPageSchema } from './workers.js';
 
 const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;

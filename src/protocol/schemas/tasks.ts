@@ -1,34 +1,34 @@
-import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { type Static, Type } from 'typebox';
+import {
+  MAX_CHECKPOINT_NAME_CHARS,
+  MAX_ERROR_DETAILS_CHARS,
+  VIEW_KINDS,
+} from '../../model/history.js';
+import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import {
   ATTEMPT_OUTCOMES,
   CONDITIONS,
   type SerializedError,
-  type TaskStatus,
   TASK_STATES,
+  type TaskStatus,
 } from '../../model/model.js';
-import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
+import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import {
+  Closed,
+  closed,
   Duration,
+  FieldProblemFields,
   Id,
   Nullable,
-  Time,
-  closed,
-  FieldProblemFields,
-  Closed,
   RequestId,
+  Time,
 } from './common.js';
-import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
-import { KIND_FILTERS, TASK_KINDS } from '../../model/kind.js';
 import { requestFields, viewFields } from './options.js';
-import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
-import {
-  VIEW_KINDS,
-  MAX_CHECKPOINT_NAME_CHARS,
-  MAX_ERROR_DETAILS_CHARS,
-} from '../../model/history.js';
+import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
 
 /** Exported so that OpenAPI has it as a named schema. */
 export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);

@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { Application, Id, Nullable, Closed } from './common.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.js';
+import { Application, Closed, Id, Nullable } from './common.js';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),

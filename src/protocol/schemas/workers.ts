@@ -1,41 +1,6 @@
-import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
-import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.js';
-import { InstanceStatusSchema } from './services.js';
-import type { DependencyTraces } from '../handlers.js';
 import { type Static, Type } from 'typebox';
-import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
-import type {
-  ContainerRun,
-  DeviceCounts,
-  ExecRun,
-  Resources,
-  RunOptions,
-  TaskSpecOptions,
-} from '../../model/model.js';
-import type { KeyedRateLimit } from '../../model/queue.js';
-import { CapabilitiesSchema, NodeUsageSchema } from './nodes.js';
-import {
-  AttemptResultSchema,
-  CheckpointName,
-  ProgressSchema,
-  type TaskRequest,
-  TaskRequestSchema,
-} from './tasks.js';
 import type { ApplicationHosts } from '../../model/addresses.js';
-import { MAX_REPORTED_ATTEMPTS } from '../../model/task-usage.js';
-import { AttemptUsageSchema } from './usage.js';
-import { ClusterRefSchema } from './cluster.js';
-import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
-import type { SerializedValue } from '../../model/payload.js';
-import {
-  type DeclaredVolume,
-  MAX_LEFTOVERS,
-  type VolumeChanges,
-  type VolumeRef,
-  type VolumeUse,
-} from '../../model/volume.js';
-import { VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
-import { PayloadSchema } from './run.js';
+import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
 import {
   APPENDED_KINDS,
   type HistoryPage,
@@ -47,7 +12,42 @@ import {
   MAX_WAIT_MS,
   MAX_WRITE_ENTRIES,
 } from '../../model/history.js';
+import type {
+  ContainerRun,
+  DeviceCounts,
+  ExecRun,
+  Resources,
+  RunOptions,
+  TaskSpecOptions,
+} from '../../model/model.js';
+import type { SerializedValue } from '../../model/payload.js';
+import type { KeyedRateLimit } from '../../model/queue.js';
 import type { RegistryUser } from '../../model/secret.js';
+import type { InstanceOptions, PreflightOptions, RunConfig } from '../../model/service.js';
+import { MAX_REPORTED_ATTEMPTS } from '../../model/task-usage.js';
+import {
+  type DeclaredVolume,
+  MAX_LEFTOVERS,
+  type VolumeChanges,
+  type VolumeRef,
+  type VolumeUse,
+} from '../../model/volume.js';
+import type { DependencyTraces } from '../handlers.js';
+import { MAX_IMAGE_CHARS, MAX_REPORTED_IMAGES } from '../image-name.js';
+import { ClusterRefSchema } from './cluster.js';
+import { closed, DeviceIds, Id, Labels, Nullable, ResourcesSchema, SecretName } from './common.js';
+import { CapabilitiesSchema, NodeUsageSchema } from './nodes.js';
+import { PayloadSchema } from './run.js';
+import { InstanceStatusSchema } from './services.js';
+import {
+  AttemptResultSchema,
+  CheckpointName,
+  ProgressSchema,
+  type TaskRequest,
+  TaskRequestSchema,
+} from './tasks.js';
+import { AttemptUsageSchema } from './usage.js';
+import { VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.

@@ -1,18 +1,18 @@
 import { type Static, Type } from 'typebox';
+import { FINISHED_STATES } from '../../model/model.js';
+import { PENDING_REASONS } from '../../model/queue.js';
 import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
+import { Closed, Id, Labels, Nullable } from './common.js';
+import { PAYLOAD_FIELDS } from './run.js';
 import {
   DependencyViewSchema,
   DependsOn,
+  ErrorChainSchema,
   ParameterMap,
   ParameterValue,
   TaskRequestSchema,
-  ErrorChainSchema,
   TaskStateSchema,
 } from './tasks.js';
-import { Id, Labels, Nullable, Closed } from './common.js';
-import { PAYLOAD_FIELDS } from './run.js';
-import { FINISHED_STATES } from '../../model/model.js';
-import { PENDING_REASONS } from '../../model/queue.js';
 
 export const WorkflowTaskRequestSchema = Closed({
   ...TaskRequestSchema.properties,

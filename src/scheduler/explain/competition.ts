@@ -1,13 +1,13 @@
 import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
 import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { firstUngrouped } from '../../cluster/state/walk.js';
+import { isJob } from '../../model/kind.js';
 import type { Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { Scope } from '../nodes/node-index.js';
 import type { Scheduler } from '../scheduler.js';
 import { estimatePosition } from './position.js';
-import { isJob } from '../../model/kind.js';
 
 type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;

@@ -1,10 +1,10 @@
 import { listOpenChildren } from '../../cluster/queries/history.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { describeWaits, FOREVER } from '../../model/history.js';
 import type { Task } from '../../model/model.js';
+import type { OpenWait } from '../../model/stored-history.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { describeWaits, FOREVER } from '../../model/history.js';
-import type { OpenWait } from '../../model/stored-history.js';
 
 const MAX_LISTED = 10;
 

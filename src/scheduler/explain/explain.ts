@@ -1,54 +1,53 @@
-import { canEverFit, listMissingFiles } from '../../cluster/state/fit.js';
 import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
-import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
-import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
-import { summarizeError } from '../../model/error-text.js';
+import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import { nextDeadline } from '../../cluster/state/deadlines.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import { canEverFit, listMissingFiles } from '../../cluster/state/fit.js';
+import { dueAt } from '../../cluster/state/queue.js';
+import { toClusterPause } from '../../cluster/state/queues/paused.js';
 import {
-  findStartBlocker,
   findSpentQuota,
+  findStartBlocker,
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
-import { findCompetition } from './competition.js';
-import { findPendingReason } from './pending-reason.js';
-import type { Scheduler } from '../scheduler.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
-import { nextDeadline } from '../../cluster/state/deadlines.js';
-import { toClusterPause } from '../../cluster/state/queues/paused.js';
-import { dueAt } from '../../cluster/state/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import { NO_DEVICES, type Task } from '../../model/model.js';
-import { queueOf, schedulingQueueOf } from '../../model/queue.js';
-import type { Requirements } from '../../cluster/state/entries.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import {
-  describeReservedCapacity,
-  formatHolder,
-  formatAmount,
-  formatConstraint,
-  formatDevices,
-  hasNoCapacity,
-  type Reason,
-  type ReasonCode,
-  findObstacles,
-  findQuarantineObstacle,
-} from './filters.js';
-import { listReservedAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
-import type { Explanation } from '../../protocol/schemas/tasks.js';
-import { explainChain } from './explain-chain.js';
-import { isJob } from '../../model/kind.js';
-import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import { summarizeError } from '../../model/error-text.js';
+import { findGrants } from '../../model/features.js';
 import { describeUnusedSignals } from '../../model/history.js';
+import { isJob } from '../../model/kind.js';
+import { NO_DEVICES, type Task } from '../../model/model.js';
+import { findMissingGrantFlags } from '../../model/options/engine.js';
+import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
+import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
+import { listReservedAgainst, listReservedCapacity } from '../room/reserved-capacity.js';
+import type { Scheduler } from '../scheduler.js';
+import { findCompetition } from './competition.js';
+import { explainChain } from './explain-chain.js';
 import {
   describeRetries,
   describeSteps,
   describeUndo,
   explainSuspension,
 } from './explain-steps.js';
-import { formatPreemptor, MAX_PREEMPTIONS } from '../../model/preemption.js';
-import { findGrants } from '../../model/features.js';
-import { findMissingGrantFlags } from '../../model/options/engine.js';
-import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
+import {
+  describeReservedCapacity,
+  findObstacles,
+  findQuarantineObstacle,
+  formatAmount,
+  formatConstraint,
+  formatDevices,
+  formatHolder,
+  hasNoCapacity,
+  type Reason,
+  type ReasonCode,
+} from './filters.js';
+import { findPendingReason } from './pending-reason.js';
 
 const MAX_LISTED_NODES = 100;
 const MAX_PRIORITY = 1000;

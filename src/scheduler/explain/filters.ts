@@ -1,30 +1,30 @@
-import { DEVICE_PREFIX } from '../../model/places.js';
 import type { Requirements } from '../../cluster/state/entries.js';
 import {
-  isVolumeBusy,
-  countDevices,
   type CheckCode,
+  countDevices,
   findMissingFeature,
   findMissingGrants,
   getLabel,
+  isVolumeBusy,
   listKeptKeys,
-  NODE_CHECKS,
-  satisfies,
   listMissingFiles,
   listUnsetSecrets,
+  NODE_CHECKS,
+  satisfies,
 } from '../../cluster/state/fit.js';
-import { queueOf } from '../../model/queue.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { ReservedCapacity } from '../room/reserved-capacity.js';
-import { parsePortKind } from '../../model/service.js';
-import { findOutOfScope } from '../../model/scope.js';
+import { FEATURES, type Feature } from '../../model/features.js';
 import { invariant } from '../../model/invariant.js';
-import { hasRule } from '../../model/versions.js';
 import { isJob } from '../../model/kind.js';
-import { type Feature, FEATURES } from '../../model/features.js';
+import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
+import { DEVICE_PREFIX } from '../../model/places.js';
+import { queueOf } from '../../model/queue.js';
+import { findOutOfScope } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
+import { parsePortKind } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
+import type { ReservedCapacity } from '../room/reserved-capacity.js';
 
 /** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
 export type ReasonCode =

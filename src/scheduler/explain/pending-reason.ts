@@ -1,6 +1,6 @@
-import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { getNodeReason } from '../../cluster/queries/avoid.js';
 import { canEverRun } from '../../cluster/queries/volumes.js';
+import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';

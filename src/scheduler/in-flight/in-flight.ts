@@ -48,10 +48,10 @@ import { isJob } from '../../model/kind.js';
 import type { TaskSpec } from '../../model/model.js';
 import { schedulingQueueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
+import { nextChangeAt } from '../timers.js';
 import { toWaiting, type WaitingTask } from './new-tasks.js';
 import { QueueChanges, sumChanges } from './queue-changes.js';
 import { findReleasedTasks } from './released-tasks.js';
-import { nextChangeAt } from '../timers.js';
 
 type Pairs = Extract<Command, { type: 'assign' }>['pairs'];
 

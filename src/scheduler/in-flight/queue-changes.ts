@@ -1,8 +1,8 @@
+import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
 import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
 import { fairSlots } from '../../cluster/state/queues/queue-table.js';
 import type { TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
 import { schedulingQueueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 

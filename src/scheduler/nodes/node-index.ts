@@ -19,8 +19,10 @@ import {
 } from '../../cluster/state/labels.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { toRunKind } from '../../model/features.js';
 import type { NodeId } from '../../model/ids.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
+import { isJob } from '../../model/kind.js';
 import { type Constraint, NO_DEVICES, NODE_SPEC } from '../../model/model.js';
 import { Branch } from './max-tree.js';
 import {
@@ -40,8 +42,6 @@ import {
   TOTAL_SLOTS,
 } from './node-group.js';
 import { isPacked, Packing } from './packing.js';
-import { isJob } from '../../model/kind.js';
-import { toRunKind } from '../../model/features.js';
 
 /** A label with more values, such as a host name, does not divide nodes into groups. */
 const MAX_GROUPING_VALUES = 32;

@@ -1,23 +1,23 @@
+import { needsOnlyRoom } from '../../cluster/queries/preemption.js';
 import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import { findCopy, hasForeign, mounts } from '../../cluster/queries/volumes.js';
 import type { NodeLoad, Requirements, SchedulingClass } from '../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../cluster/state/fit.js';
 import { sumInstances } from '../../cluster/state/kept-room.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { firstWaiting } from '../../cluster/state/walk.js';
 import type { CommandOf } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/model.js';
 import { isLow, type NodeUsage } from '../../model/node-usage.js';
 import { inScope } from '../../model/scope.js';
 import { getDataNodeIds, getVersion, type Service, toInstanceSpec } from '../../model/service.js';
+import { createSpec, withOptions } from '../../model/spec.js';
 import { MAX_VOLUMES, type Volume, volumesOf } from '../../model/volume.js';
 import type { FirstWriters } from '../room/first-writers.js';
+import type { Preemptions } from '../room/preemptions.js';
 import { NO_CHANGE } from '../services/reconcile.js';
 import type { ServiceContext } from '../services/spread.js';
-import { createSpec, withOptions } from '../../model/spec.js';
-import { needsOnlyRoom } from '../../cluster/queries/preemption.js';
-import { firstWaiting } from '../../cluster/state/walk.js';
-import type { Preemptions } from '../room/preemptions.js';
 
 type Context = Pick<ServiceContext, 'state' | 'nowMs' | 'isConnected'> & {
   readonly usage: ReadonlyMap<NodeId, NodeUsage>;

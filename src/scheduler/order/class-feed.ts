@@ -1,11 +1,11 @@
 import type { Requirements, SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
-import { ranksFirst } from '../../cluster/state/queues/groups.js';
 import { Heap } from '../../cluster/state/heap.js';
+import { ranksFirst } from '../../cluster/state/queues/groups.js';
 import { schedulingQueueOf } from '../../model/queue.js';
-import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
 import { type NodeIndex, withResources } from '../nodes/node-index.js';
-import type { TaskOrder } from './order.js';
 import type { Reservations } from '../room/reservations.js';
+import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
+import type { TaskOrder } from './order.js';
 
 /** A bucket during one pass. */
 interface BucketSearch {

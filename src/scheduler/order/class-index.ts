@@ -28,12 +28,12 @@ import { narrowestSelector, selectNode } from '../../cluster/state/labels.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { StickyMap } from '../../cluster/state/sticky-map.js';
 import { firstUngrouped } from '../../cluster/state/walk.js';
+import { placeOf } from '../../model/model.js';
+import { addTo, deleteFrom } from '../../model/multimap.js';
 import { Branch, MaxTree, refresh } from '../nodes/max-tree.js';
 import type { IndexedNode } from '../nodes/node-group.js';
 import type { NodeIndex, Scope } from '../nodes/node-index.js';
 import { takesOneSlot } from '../nodes/packing.js';
-import { placeOf } from '../../model/model.js';
-import { addTo, deleteFrom } from '../../model/multimap.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];

@@ -31,36 +31,37 @@
  */
 
 import type {
+  GroupEntry,
+  GroupTurn,
   Lane,
   QueueEntry,
   Requirements,
   SchedulingClass,
   TaskEntry,
   TurnRank,
-  GroupEntry,
-  GroupTurn,
 } from '../../cluster/state/entries.js';
+import { Heap, setHeapIndex } from '../../cluster/state/heap.js';
 import {
+  findHalt,
   newcomerTurn,
   ranksFirst,
   TURN_INCREMENT,
   urgentFirst,
-  findHalt,
 } from '../../cluster/state/queues/groups.js';
-import { Heap, setHeapIndex } from '../../cluster/state/heap.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
 import { fairSlots, findQueue, isInOrderedGroup } from '../../cluster/state/queues/queue-table.js';
-import { countAllowed } from '../../model/rate.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { ungroupedTasks } from '../../cluster/state/walk.js';
 import type { TaskId } from '../../model/ids.js';
 import { placeOf, type TaskSpec } from '../../model/model.js';
+import { groupBy } from '../../model/multimap.js';
 import {
   getGroupLimits,
   QUEUE_SETTINGS,
   type QueueSettings,
   schedulingQueueOf,
 } from '../../model/queue.js';
+import { countAllowed } from '../../model/rate.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 import { groupByRequirements, inOrder, type WaitingTask } from '../in-flight/new-tasks.js';
@@ -70,7 +71,6 @@ import {
   sumChanges,
   type UsageChange,
 } from '../in-flight/queue-changes.js';
-import { groupBy } from '../../model/multimap.js';
 
 /** The task to place next. Valid until the order changes. */
 export interface NextTask {

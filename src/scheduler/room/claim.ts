@@ -1,14 +1,14 @@
-import { DEVICE_PREFIX } from '../../model/places.js';
 import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
 import {
-  addUsage,
   addLoad,
+  addUsage,
   canPlace,
   countDevices,
   createLoad,
   getKeptFrom,
 } from '../../cluster/state/fit.js';
 import type { RunOptions } from '../../model/model.js';
+import { DEVICE_PREFIX } from '../../model/places.js';
 import type { ClusterTime } from '../../model/time.js';
 import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
 

@@ -48,9 +48,9 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { groupBy } from '../../model/multimap.js';
 import type { ClusterTime } from '../../model/time.js';
-import { type FirmReservation, withReserved } from './firm-reservations.js';
 import { TaskOrder } from '../order/order.js';
 import type { Placement } from '../pass.js';
+import { type FirmReservation, withReserved } from './firm-reservations.js';
 import { type RoomChoice, type RoomContext, RoomSearch } from './room-search.js';
 
 /** At most this many tasks wait for victims at once. Each costs every pass a few checks. */

@@ -1,15 +1,15 @@
+import { couldRun, excludesNode } from '../../cluster/queries/avoid.js';
 import { hasInstances } from '../../cluster/queries/services.js';
 import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
-import { couldRun, excludesNode } from '../../cluster/queries/avoid.js';
-import { findJob, findQuarantinedTask, canEverFit, canPlace } from '../../cluster/state/fit.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import type { ClusterTime } from '../../model/time.js';
-import type { Task } from '../../model/model.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { InFlight } from '../in-flight/in-flight.js';
+import { canEverFit, canPlace, findJob, findQuarantinedTask } from '../../cluster/state/fit.js';
 import { olderFirst } from '../../cluster/state/queue.js';
-import { hasRule } from '../../model/versions.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
+import type { InFlight } from '../in-flight/in-flight.js';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
 interface QuarantinePlan {

@@ -28,19 +28,22 @@
  * Reasons: docs/decisions/scheduling.md#packing-and-reservations.
  */
 
-import { specOf } from '../../model/spec.js';
+import { excludesNode } from '../../cluster/queries/avoid.js';
 import { rankOf } from '../../cluster/queries/preemption.js';
 import { getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeEntry, Requirements } from '../../cluster/state/entries.js';
-import { excludesNode } from '../../cluster/queries/avoid.js';
 import { canPlace, hasKeptRoom, NO_LOAD } from '../../cluster/state/fit.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
+import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { schedulingQueueOf } from '../../model/queue.js';
+import { specOf } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
+import type { InFlight } from '../in-flight/in-flight.js';
+import type { IndexedNode } from '../nodes/node-group.js';
+import type { NodeIndex, NodeQuery } from '../nodes/node-index.js';
 import {
   computeClaim,
   computeFitTime,
@@ -52,9 +55,6 @@ import {
   startOf,
 } from './claim.js';
 import type { FirmReservations } from './firm-reservations.js';
-import type { InFlight } from '../in-flight/in-flight.js';
-import type { IndexedNode } from '../nodes/node-group.js';
-import type { NodeIndex, NodeQuery } from '../nodes/node-index.js';
 
 const MAX_RESERVATIONS = 64;
 /** A reservation begins on one of this many of the emptiest nodes of each group. */

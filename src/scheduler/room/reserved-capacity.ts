@@ -6,13 +6,13 @@ import {
   findQuarantinedTask,
   listKeptKeys,
 } from '../../cluster/state/fit.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { isJob } from '../../model/kind.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import type { Reservation, Reservations } from './reservations.js';
-import { hasRule } from '../../model/versions.js';
-import { isJob } from '../../model/kind.js';
-import type { ClusterState } from '../../cluster/state/state.js';
 
 /** The first two follow from the state, and `assign` checks them. Only the leader has the others. */
 export type ReservedCapacity =

@@ -1,4 +1,4 @@
-import { excludesNode, isPaced, isPausedFor, hasBetterNode } from '../../cluster/queries/avoid.js';
+import { excludesNode, hasBetterNode, isPaced, isPausedFor } from '../../cluster/queries/avoid.js';
 import {
   type FutureNode,
   foreseeNode,
@@ -20,10 +20,10 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { withReserved } from './firm-reservations.js';
-import { isWholeNode, listReservedCapacity } from './reserved-capacity.js';
 import type { InFlight } from '../in-flight/in-flight.js';
+import { withReserved } from './firm-reservations.js';
 import type { Reservations } from './reservations.js';
+import { isWholeNode, listReservedCapacity } from './reserved-capacity.js';
 import { type Candidate, chooseVictims, createLossMeter, sumLoss } from './victims.js';
 
 export interface RoomContext {

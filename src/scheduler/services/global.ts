@@ -9,9 +9,9 @@ import {
 import { matches } from '../../cluster/state/fit.js';
 import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
+import { groupBy } from '../../model/multimap.js';
 import type { ServiceVersion } from '../../model/service.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
-import { groupBy } from '../../model/multimap.js';
 
 /** What an update has used of `maxSurge` and `maxUnavailable`, in nodes. */
 interface UpdateUsage {

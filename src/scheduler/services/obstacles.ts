@@ -1,4 +1,6 @@
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
+import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
+import { listLostPins } from '../../cluster/queries/secrets.js';
 import {
   findEligibleNodes,
   findMissingFlag,
@@ -8,26 +10,24 @@ import {
   observeAll,
 } from '../../cluster/queries/services.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
-import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
+import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
 import { isVolumeBusy, matches, satisfiesAll } from '../../cluster/state/fit.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
-import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
 import type { NodeId } from '../../model/ids.js';
-import { withOptions } from '../../model/spec.js';
+import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
 import { inScope, type Scope } from '../../model/scope.js';
+import { describeUnset } from '../../model/secret.js';
 import {
   findSingleWriterMount,
   getVersion,
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
+import { withOptions } from '../../model/spec.js';
 import { findObstacles } from '../explain/filters.js';
 import { Room } from './room.js';
-import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
-import { describeUnset } from '../../model/secret.js';
-import { listLostPins } from '../../cluster/queries/secrets.js';
 
 /** A pending instance counts as blocked only after this long: every new one is briefly pending. */
 const MIN_BLOCKED_MS = 1000;

@@ -1,5 +1,5 @@
 import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
-import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
+import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import {
   awaitsAdoption,
   getRestartTime,
@@ -8,9 +8,9 @@ import {
   type ObservedInstance,
   observeAll,
 } from '../../cluster/queries/services.js';
-import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
-import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
+import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -25,9 +25,9 @@ import {
   toInstanceSpec,
   withoutSurge,
 } from '../../model/service.js';
+import { volumesOf } from '../../model/volume.js';
 import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
-import { volumesOf } from '../../model/volume.js';
 
 /** Limits of one change. Each start looks at every node. */
 export const MAX_CHANGES = 256;

@@ -1,10 +1,7 @@
-import { isPreflightRunning } from '../../cluster/queries/preflights.js';
 import { followReferences } from '../../cluster/queries/addresses.js';
-import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
 import { findPlaces } from '../../cluster/queries/places.js';
-import { planPlaces } from './places.js';
-import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
+import { isPreflightRunning } from '../../cluster/queries/preflights.js';
 import {
   findAwaitedService,
   findBeforeRollout,
@@ -14,6 +11,8 @@ import {
   findPreflightChange,
   isInCycle,
 } from '../../cluster/queries/rollout-gates.js';
+import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
+import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { formatExactDuration } from '../../model/durations.js';
 import {
   asRunning,
@@ -24,6 +23,7 @@ import {
 } from '../../model/service.js';
 import { planGlobal } from './global.js';
 import { findObstacle } from './obstacles.js';
+import { planPlaces } from './places.js';
 import { Plan } from './plan.js';
 import { planReplicated } from './replicated.js';
 import type { ServiceContext } from './spread.js';

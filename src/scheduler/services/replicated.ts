@@ -34,7 +34,6 @@
  */
 
 import { keepsFailing } from '../../cluster/queries/places.js';
-import { groupBy } from '../../model/multimap.js';
 import {
   fitsLater,
   isLeaving,
@@ -44,6 +43,7 @@ import {
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
 import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
+import { groupBy } from '../../model/multimap.js';
 import {
   getDataNodeIds,
   isBoundToData,

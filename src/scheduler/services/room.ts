@@ -1,15 +1,15 @@
-import {
-  hasAmounts,
-  type ReplicaPlaces,
-  scaleAmounts,
-  subtractAmounts,
-} from '../../model/places.js';
 import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import { addUsage, canPlace, copyLoad, fitsLoad, toAmounts } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import {
+  hasAmounts,
+  type ReplicaPlaces,
+  scaleAmounts,
+  subtractAmounts,
+} from '../../model/places.js';
 import {
   getDataNodeIds,
   listPortKinds,

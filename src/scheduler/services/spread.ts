@@ -1,3 +1,4 @@
+import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import {
@@ -17,7 +18,6 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { hasRule } from '../../model/versions.js';
 
 /** What the leader knows beside the state, for one pass over the services. */

@@ -1,19 +1,19 @@
 import { LineQueue } from '../../client/lines.js';
-import type { Clock } from '../../shared/clock.js';
-import type { RequestResult, StreamResult } from '../../protocol/transport.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
+import { unreachable } from '../../client/response.js';
 import type { Problem } from '../../protocol/errors.js';
-import type { ResponseOf, RequestInput } from '../../protocol/http.js';
-import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.js';
-import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
-import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
-import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { RouteName } from '../../protocol/routes.js';
+import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
+import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
+import type { RequestResult, StreamResult } from '../../protocol/transport.js';
+import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/worker-messages.js';
+import type { Clock } from '../../shared/clock.js';
 import { SharedLease } from '../shared/lease.js';
 import { PrefetchClaims } from '../shared/prefetch-claims.js';
-import type { HeartbeatConfig, ConnectionPort, LeaseTerms, ReportedItem } from './port.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
-import { unreachable } from '../../client/response.js';
+import type { ConnectionPort, HeartbeatConfig, LeaseTerms, ReportedItem } from './port.js';
 
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
 interface ResponseListener {

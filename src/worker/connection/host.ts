@@ -5,18 +5,18 @@ import { systemRandom } from '../../shared/random.js';
 import { inspectMainThread } from './inspect-main.js';
 import type { WorkerCredentials } from './keys.js';
 import {
-  ManagerConnections,
   type ConnectionCommand,
   type ConnectionEvent,
+  ManagerConnections,
 } from './manager-connections.js';
 import {
-  getSharedMs,
   type CredentialsCommand,
-  MESSAGE_COUNT,
-  type ThreadData,
   type Envelope,
+  getSharedMs,
   LAST_TICK,
+  MESSAGE_COUNT,
   sharedClock,
+  type ThreadData,
 } from './thread.js';
 
 /** Creates what opens the sockets of one worker. */

@@ -5,14 +5,14 @@ import { promisify } from 'node:util';
 import { replaceFileSync } from '../../../storage/files.js';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import { createHttpTransport, type HttpTransportOptions } from '../../client/http-call.js';
-import { CLUSTER_NAME, isManager, type TlsOptions, createTrust } from '../../client/trust.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { CLUSTER_NAME, createTrust, isManager, type TlsOptions } from '../../client/trust.js';
 import type { WallTime } from '../../model/time.js';
-import type { Unreachable, RequestResult } from '../../protocol/transport.js';
-import { type ErrorCode, isPermanent, fromProblem } from '../../protocol/errors.js';
 import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
-import { parseToken, pinsCa } from '../../protocol/token.js';
+import { type ErrorCode, fromProblem, isPermanent } from '../../protocol/errors.js';
 import type { RequestInput } from '../../protocol/http.js';
+import { parseToken, pinsCa } from '../../protocol/token.js';
+import type { RequestResult, Unreachable } from '../../protocol/transport.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 
 /** The credentials of a worker. */
 export interface WorkerCredentials {

@@ -1,6 +1,6 @@
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { BodyOf } from '../../protocol/http.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { SharedLease } from '../shared/lease.js';
 import type { LeaseTerms } from './port.js';
 

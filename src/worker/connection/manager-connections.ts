@@ -1,21 +1,22 @@
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { ClusterRef } from '../../protocol/timeline.js';
+import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
 import type { Problem } from '../../protocol/errors.js';
+import type { BodyOf, ResponseOf } from '../../protocol/http.js';
+import type { ClusterRef } from '../../protocol/timeline.js';
 import type {
-  ManagerRequest,
   Dial,
   FromManager,
   FromWorker,
   LeaderInfo,
-  WorkerResponse,
+  ManagerRequest,
   Socket,
   SocketEvents,
+  WorkerResponse,
 } from '../../protocol/worker-messages.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import { jitter, type Random } from '../../shared/random.js';
-import type { BodyOf, ResponseOf } from '../../protocol/http.js';
 import { SharedLease } from '../shared/lease.js';
-import { LeaseRenewer } from './lease-renewer.js';
 import { PrefetchClaims } from '../shared/prefetch-claims.js';
+import { LeaseRenewer } from './lease-renewer.js';
 import {
   CALL_TIMEOUT_MS,
   type HeartbeatConfig,
@@ -23,7 +24,6 @@ import {
   type ReportedItem,
 } from './port.js';
 import { PrefetchGuard } from './prefetch-guard.js';
-import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
 
 /** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =

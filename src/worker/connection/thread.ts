@@ -1,16 +1,16 @@
 import {
-  type MessagePort,
   MessageChannel,
+  type MessagePort,
   receiveMessageOnPort,
   type Worker as Thread,
 } from 'node:worker_threads';
 import { type Clock, systemClock, type Timer } from '../../shared/clock.js';
 import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
-import type { WorkerCredentials } from './keys.js';
 import { ConnectionClient } from './client.js';
-import type { ConnectionPort } from './port.js';
+import type { WorkerCredentials } from './keys.js';
 import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
+import type { ConnectionPort } from './port.js';
 
 /** How often the main loop shows that it is not blocked. */
 const TICK_INTERVAL_MS = 500;

@@ -1,18 +1,18 @@
 import { WebSocket } from 'ws';
-import { toPermanentProblem, errorMessage } from '../../client/response.js';
-import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
+import { errorMessage, toPermanentProblem } from '../../client/response.js';
 import type { TlsOptions } from '../../client/trust.js';
 import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
+import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
+import { bearer, hasSystemCa } from '../../protocol/token.js';
 import {
   type Dial,
-  WORKER_CONNECT_PATH,
   type Socket,
   type SocketEvents,
+  WORKER_CONNECT_PATH,
 } from '../../protocol/worker-messages.js';
 import { systemClock } from '../../shared/clock.js';
 import type { OpenDialer } from './host.js';
 import { WorkerKeys } from './keys.js';
-import { bearer, hasSystemCa } from '../../protocol/token.js';
 import { NodeToken } from './node-token.js';
 
 /** Assignment updates are split at a few megabytes, but a single task can be larger. */

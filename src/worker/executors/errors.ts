@@ -1,19 +1,19 @@
 import { types } from 'node:util';
 import { checkOptions } from '../../client/check-options.js';
-import { deserializeError } from '../../client/errors.js';
-import type { AttemptResult, SerializedError, StackFrame } from '../../model/model.js';
 import { parseDurationOption } from '../../client/duration.js';
+import { deserializeError } from '../../client/errors.js';
+import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
+import { toMilliseconds } from '../../model/durations.js';
 import {
   type ErrorReport,
   formatErrorChain,
   formatTitle,
   omitStacks,
 } from '../../model/error-text.js';
-import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
-import { toMilliseconds } from '../../model/durations.js';
-import { type ExecutionOutcome, createOutcome, type StopReason, safeString } from './executor.js';
-import { parseStack } from '../../shared/v8-stack.js';
+import type { AttemptResult, SerializedError, StackFrame } from '../../model/model.js';
 import { shareAcrossCopies } from '../../model/shared-class.js';
+import { parseStack } from '../../shared/v8-stack.js';
+import { createOutcome, type ExecutionOutcome, type StopReason, safeString } from './executor.js';
 
 /**
  * Throw this from a handler when a retry would fail too. The task then fails at once, even if it

@@ -1,7 +1,9 @@
 import type { Static } from 'typebox';
-import type { RetryHints } from '../../model/attempts.js';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
-import { type AttemptResult as ResultWith, NO_RESULT } from '../../model/model.js';
+import type { RetryHints } from '../../model/attempts.js';
+import type { ReportVerdict } from '../../model/command.js';
+import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/history.js';
+import { NO_RESULT, type AttemptResult as ResultWith } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
 import type { HealthCheck } from '../../model/service.js';
 import type {
@@ -9,13 +11,11 @@ import type {
   ChildRequest,
   ReportedResultSchema,
 } from '../../protocol/schemas/workers.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { CommandStarter } from './command.js';
-import type { ResourceSample } from '../resources/cgroups.js';
-import type { AttemptOutput } from './output.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { HistoryPage, HistoryWrite, SuspendRequest } from '../../model/history.js';
-import type { ReportVerdict } from '../../model/command.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
+import type { ResourceSample } from '../resources/cgroups.js';
+import type { CommandStarter } from './command.js';
+import type { AttemptOutput } from './output.js';
 
 /** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
 export type AttemptResult = ResultWith<SerializedValue>;

@@ -1,11 +1,11 @@
-import { codedFailure, type ExecutionOutcome } from './executor.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { ErrorReport } from '../../model/error-text.js';
-import type { SerializedError } from '../../model/model.js';
 import { stringifyJson } from '../../model/json-numbers.js';
-import { expand } from '../../shared/payload.js';
+import type { SerializedError } from '../../model/model.js';
 import type { SerializedValue } from '../../model/payload.js';
 import { encodeForUrl, isSecretId } from '../../model/secret.js';
+import { expand } from '../../shared/payload.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
+import { codedFailure, type ExecutionOutcome } from './executor.js';
 
 /** Replaces a secret. */
 const MASK = '***';

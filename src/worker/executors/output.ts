@@ -1,17 +1,17 @@
-import { sliceSegments, type EncodedOutput, encodeOutput } from '../../client/output.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type EncodedOutput, encodeOutput, sliceSegments } from '../../client/output.js';
 import type { AttemptResult } from '../../model/model.js';
 import {
   findSince,
   MAX_TIME_MARKS,
   sliceMarks,
   splitOutput,
-  thinMarks,
   type TimeMark,
+  thinMarks,
 } from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */

@@ -5,10 +5,10 @@ import { toVariableText } from '../../model/parameters.js';
 import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
+import { decodeToJson, decodeToValues } from '../../shared/payload.js';
 import { codedError, readProperty } from './errors.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
 import { VALUE_FILE } from './value-file.js';
-import { decodeToJson, decodeToValues } from '../../shared/payload.js';
 
 /** The name of the file in which a program or container gets the results of its dependencies. */
 export const RESULTS_FILE = 'quorate-results.ndjson';

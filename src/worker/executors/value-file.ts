@@ -3,6 +3,7 @@ import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from '
 import { join } from 'node:path';
 import { parsePayload, stringifyJson, toBigInt } from '../../model/json-numbers.js';
 import { type Json, MAX_JSON_DEPTH } from '../../model/model.js';
+import { encodeText, receivedBytes } from '../../shared/payload.js';
 import {
   type AttemptResult,
   codedFailure,
@@ -10,7 +11,6 @@ import {
   type ExecutionOutcome,
   MAX_VALUE_BYTES,
 } from './executor.js';
-import { encodeText, receivedBytes } from '../../shared/payload.js';
 
 export const VALUE_FILE = 'quorate-value.json';
 

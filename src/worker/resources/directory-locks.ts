@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import type { Mount } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { findConflict, getWritableMounts, withParents, type Writer } from './directories.js';
+import { findConflict, getWritableMounts, type Writer, withParents } from './directories.js';
 
 /** Its writable mounts, by their paths as they are written. */
 export const toWriter = (assignment: Assignment): Writer => ({

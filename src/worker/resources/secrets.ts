@@ -3,11 +3,11 @@ import { readFileSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isWindows } from '../../../system/platform.js';
-import type { Clock, Timer } from '../../shared/clock.js';
 import { SECRET_NAME_PATTERN } from '../../model/ids.js';
+import { MAX_SECRET_BYTES } from '../../model/secret.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { AttemptResources } from './attempt-resources.js';
-import { MAX_SECRET_BYTES } from '../../model/secret.js';
 
 /** How often the directory is read. */
 const SCAN_MS = 2000;

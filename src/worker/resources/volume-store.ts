@@ -1,8 +1,7 @@
 import * as fs from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
+import { requireRootOwner } from '../../../system/root-directory.js';
 import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import {
   type DeclaredVolume,
@@ -12,7 +11,8 @@ import {
   VOLUME_ID_PATTERN,
   type VolumeRef,
 } from '../../model/volume.js';
-import { requireRootOwner } from '../../../system/root-directory.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import { withParents } from './directories.js';
 import {
   checkListing,

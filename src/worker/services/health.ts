@@ -1,8 +1,8 @@
 import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Endpoint } from '../../shared/endpoint.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 import type { CommandRunner, StartedContainer } from '../executors/executor.js';
 import { checkHttp, checkTcp } from './checks.js';
 

@@ -1,14 +1,16 @@
 import { setMaxListeners } from 'node:events';
 import { pause, waitAtMost } from '../../client/retry.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Endpoint } from '../../shared/endpoint.js';
+import { isWildcardAddress } from '../../model/addresses.js';
 import {
   type InstanceOptions,
   type InstanceStatus,
   type Port,
   PROVEN_START_MS,
 } from '../../model/service.js';
+import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Endpoint } from '../../shared/endpoint.js';
 import {
   type CommandRunner,
   type ExecutionOutcome,
@@ -31,8 +33,6 @@ import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
 import type { ExecTarget } from './exec-session.js';
 import { watchHealth } from './health.js';
 import { type PortPool, waitUntilFree } from './ports.js';
-import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
-import { isWildcardAddress } from '../../model/addresses.js';
 
 /** What all instances of a worker share. */
 export interface InstanceHost {

@@ -1,6 +1,6 @@
 import { readFileSync, writeSync } from 'node:fs';
-import type { Clock } from '../../shared/clock.js';
 import type { MonotonicTime } from '../../model/time.js';
+import type { Clock } from '../../shared/clock.js';
 
 /** /proc/uptime is rounded down to this. The worker must not see a kill before the lease's end. */
 const UPTIME_RESOLUTION_MS = 10;

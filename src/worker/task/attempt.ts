@@ -1,16 +1,16 @@
 import { DEFAULT_QUEUE } from '../../model/queue.js';
-import type { Timer } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Timer } from '../../shared/clock.js';
 import type {
   ExecutionOutcome,
   Reservation,
   RunningAttempt,
   StopReason,
 } from '../executors/executor.js';
+import type { SecretMask } from '../executors/mask.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { RemoteHistory } from './history.js';
 import type { Lease } from './leases.js';
-import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { SecretMask } from '../executors/mask.js';
 
 /** What the worker knows of one attempt, from its assignment until its outcome is queued. */
 export interface Attempt {

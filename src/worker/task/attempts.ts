@@ -1,38 +1,38 @@
+import { waitAtMost } from '../../client/retry.js';
+import { TransientMap } from '../../cluster/state/transient-map.js';
+import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Histogram } from '../../metrics/histogram.js';
 import { pickHints } from '../../model/attempts.js';
-import { waitAtMost } from '../../client/retry.js';
-import type { Clock } from '../../shared/clock.js';
-import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { Logger } from '../../shared/logger.js';
-import { OutcomeCounts } from '../../metrics/counts.js';
+import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
+import { NO_DEVICES } from '../../model/model.js';
+import { HANDED_BACK } from '../../model/prefetch.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import {
-  asUnstarted,
   type AdoptedAttempt,
-  type ExecutionOutcome,
+  asUnstarted,
   createOutcome,
+  type ExecutionOutcome,
   type StopReason,
-  stoppedState,
-  toReportedResult,
   stoppedBeforeStart,
   stoppedOutcome,
+  stoppedState,
+  toReportedResult,
 } from '../executors/executor.js';
-import { NO_DEVICES } from '../../model/model.js';
-import { Lease } from './leases.js';
-import { RateGuard } from './rate-guard.js';
-import type { Devices } from '../resources/devices.js';
-import type { WorkerEmitter } from './events.js';
-import type { TaskLogs } from './logs.js';
 import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import type { Devices } from '../resources/devices.js';
 import { InstanceAttempt } from '../services/instance.js';
 import type { ReplacementWait } from '../services/replacements.js';
-import type { ResultCache } from './result-cache.js';
-import type { Outbox, OutcomeItem } from './reports.js';
-import { PrefetchedAttempts } from './prefetched.js';
-import { HANDED_BACK } from '../../model/prefetch.js';
-import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
-import { executorFailure, launch, type LaunchOptions, openHistory } from './launch.js';
+import type { WorkerEmitter } from './events.js';
+import { executorFailure, type LaunchOptions, launch, openHistory } from './launch.js';
+import { Lease } from './leases.js';
+import type { TaskLogs } from './logs.js';
+import { PrefetchedAttempts } from './prefetched.js';
+import { RateGuard } from './rate-guard.js';
+import type { Outbox, OutcomeItem } from './reports.js';
+import type { ResultCache } from './result-cache.js';
 
 /** Counters since the worker's start. */
 export interface AttemptStats {

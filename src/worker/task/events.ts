@@ -1,11 +1,11 @@
 import { checkName } from '../../client/check-options.js';
 import type { Json } from '../../model/model.js';
-import type { Logger } from '../../shared/logger.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { ExecutionOutcome } from '../executors/executor.js';
-import { resultToError } from '../executors/errors.js';
-import type { OnDecided } from './reports.js';
+import type { Logger } from '../../shared/logger.js';
 import { decodeValue, inputOf } from '../../shared/payload.js';
+import { resultToError } from '../executors/errors.js';
+import type { ExecutionOutcome } from '../executors/executor.js';
+import type { OnDecided } from './reports.js';
 
 interface AttemptEvent {
   /** The id of the task. */

@@ -1,11 +1,11 @@
 import type { HistoryPage, HistoryWrite } from '../../model/history.js';
 import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
 import { sleep } from '../../shared/clock.js';
+import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
 import type { RateGuard } from './rate-guard.js';
-import type { ResultCache } from './result-cache.js';
 import type { Outbox } from './reports.js';
+import type { ResultCache } from './result-cache.js';
 import { fetchHistory, fetchResults, type ResultSource } from './results.js';
 
 /** How often a retry asks the rate guard again. */

@@ -1,27 +1,27 @@
 /** Hands an attempt to its executor, with its secrets, its volumes and the hooks for its reports. */
+
+import { describeUnset, isSecretId, toSecretName } from '../../model/secret.js';
+import type { InstanceStatus } from '../../model/service.js';
 import {
+  codedFailure,
   type ExecutionOutcome,
   type Executor,
   type ExecutorHooks,
   failure,
   finishedAttempt,
-  codedFailure,
   type RunningAttempt,
   safeString,
   toReportedResult,
 } from '../executors/executor.js';
-import type { InstanceStatus } from '../../model/service.js';
-import { type HistoryOptions, RemoteHistory } from './history.js';
-import type { TaskLogs } from './logs.js';
 import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import { startPreflight } from '../services/preflight.js';
-import { fetchResults } from './results.js';
 import type { Volumes } from '../volumes/volumes.js';
-
 import type { Attempt } from './attempt.js';
-import { describeUnset, isSecretId, toSecretName } from '../../model/secret.js';
+import { type HistoryOptions, RemoteHistory } from './history.js';
+import type { TaskLogs } from './logs.js';
+import { fetchResults } from './results.js';
 
 /** The executor for each type of `run`. */
 export interface Executors {

@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../shared/clock.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../shared/clock.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { SharedLease } from '../shared/lease.js';
 

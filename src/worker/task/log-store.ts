@@ -1,10 +1,10 @@
 import { mkdirSync, readdirSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fromFileName, toFileName } from '../../../system/entries.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
 import { StoredLog } from './stored-log.js';
 

@@ -1,9 +1,9 @@
-import type { Clock } from '../../shared/clock.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { Logger } from '../../shared/logger.js';
-import type { LogResponse, LogRequest } from '../../protocol/schemas/logs.js';
+import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { toLogResponse, AttemptOutput } from '../executors/output.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import { AttemptOutput, toLogResponse } from '../executors/output.js';
 import { LogStore } from './log-store.js';
 import type { OutputPrinter } from './output-printer.js';
 

@@ -1,13 +1,13 @@
-import type { Volumes } from '../volumes/volumes.js';
 import { pause } from '../../client/retry.js';
+import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { RequestResult } from '../../protocol/transport.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import type { RequestResult } from '../../protocol/transport.js';
-import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import { jitter, type Random } from '../../shared/random.js';
-import type { Attempts } from './attempts.js';
-import { createOutcome, toReportedResult } from '../executors/executor.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
+import { createOutcome, toReportedResult } from '../executors/executor.js';
+import type { Volumes } from '../volumes/volumes.js';
+import type { Attempts } from './attempts.js';
 import type { FinishedEpochs } from './reconcile.js';
 import type { Outbox, PendingReport } from './reports.js';
 

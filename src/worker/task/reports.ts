@@ -1,10 +1,10 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { ReportedResult, WriteResult } from '../executors/executor.js';
-import type { ChildRequest, ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { ReportVerdict } from '../../model/command.js';
+import type { HistoryWrite } from '../../model/history.js';
 import type { Progress } from '../../model/model.js';
 import type { InstanceStatus } from '../../model/service.js';
-import type { HistoryWrite } from '../../model/history.js';
-import type { ReportVerdict } from '../../model/command.js';
+import type { ChildRequest, ReportsBody, ReportsResponse } from '../../protocol/schemas/workers.js';
+import type { ReportedResult, WriteResult } from '../executors/executor.js';
 
 export type PendingReport = ReportsBody['items'][number];
 export type OutcomeItem = Exclude<PendingReport, { readonly state: 'running' }>;

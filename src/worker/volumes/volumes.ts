@@ -1,9 +1,9 @@
-import { toLocalName } from '../../model/application.js';
 import { existsSync, realpathSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
+import { createOwnDirectory } from '../../../system/root-directory.js';
 import { pause } from '../../client/retry.js';
-import type { Clock, Timer } from '../../shared/clock.js';
-import type { Logger } from '../../shared/logger.js';
+import { toLocalName } from '../../model/application.js';
 import {
   type DeclaredVolume,
   generationOf,
@@ -11,6 +11,8 @@ import {
   type VolumeRef,
 } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
 import {
   codedFailure,
@@ -21,10 +23,10 @@ import {
   stoppedBeforeStart,
   stoppedOutcome,
 } from '../executors/executor.js';
-import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
-import { createOwnDirectory } from '../../../system/root-directory.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
+import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
 import {
   checkOwner,
   openTo,
@@ -32,8 +34,6 @@ import {
   VolumeDirectory,
   type VolumeStore,
 } from '../resources/volume-store.js';
-import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
-import { DirectoryLocks } from '../resources/directory-locks.js';
 import { Generations } from './generations.js';
 import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
 

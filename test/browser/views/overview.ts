@@ -1,6 +1,6 @@
 import type { Page } from 'playwright-core';
-import type { Test } from '../../exact-tap.js';
 import { PAGES } from '../../../src/protocol/pages.js';
+import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
 const figure = async (page: Page, name: string): Promise<number> =>

@@ -1,7 +1,7 @@
 import type { Page } from 'playwright-core';
-import type { Test } from '../../exact-tap.js';
 import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
+import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });

@@ -1,8 +1,8 @@
 /** The form that submits a task, or runs one again. */
 import type { Locator, Page } from 'playwright-core';
-import type { Test } from '../../exact-tap.js';
-import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
 import { REQUEST_ROWS } from '../../../src/model/options/task.js';
+import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
+import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
 

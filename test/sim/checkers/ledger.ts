@@ -1,11 +1,11 @@
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/attempts.js';
-import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
-import type { CommandBatch, Command, Outcome, ReportItem } from '../../../src/model/command.js';
+import type { Command, CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
 import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/model.js';
-import { DatesChecker } from './dates.js';
-import { fail } from '../failure.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
+import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
 import { decodeValue } from '../../../src/shared/payload.js';
+import { fail } from '../failure.js';
+import { DatesChecker } from './dates.js';
 
 const HOUR_MS = 3_600_000;
 

@@ -1,3 +1,4 @@
+import { excludesNode, isPaced, isPausedFor } from '../../../src/cluster/queries/avoid.js';
 import {
   addUsage,
   canColocate,
@@ -6,7 +7,6 @@ import {
   copyLoad,
   toAmounts,
 } from '../../../src/cluster/state/fit.js';
-import { isPausedFor, excludesNode, isPaced } from '../../../src/cluster/queries/avoid.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry } from '../../../src/cluster/state/state.js';
 import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/model.js';
@@ -14,8 +14,8 @@ import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
 import { withOptions } from '../../../src/model/spec.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
-import { checkPrefetchPlan } from './prefetch.js';
 import { isBeingStopped, PreemptionChecker } from './preemption.js';
+import { checkPrefetchPlan } from './prefetch.js';
 
 /** How long room may idle for a replica that waits elsewhere, and for a job's new volume. */
 const MAX_OFFER_MS = 3000;

@@ -5,7 +5,7 @@ import { isQuorum, plainConfiguration } from '../../../raft/membership.js';
 import type { Message } from '../../../raft/message.js';
 import type { StorageBatch } from '../../../storage/storage.js';
 import { fail } from '../failure.js';
-import { type DiskRecord, type Mark, getMark } from '../tap.js';
+import { type DiskRecord, getMark, type Mark } from '../tap.js';
 
 /** The part of a manager's status that the checker needs. */
 export interface Observed {

@@ -1,6 +1,6 @@
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
-import { fail } from '../failure.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
+import { fail } from '../failure.js';
 
 interface Run {
   readonly taskId: string;

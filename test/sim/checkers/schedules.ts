@@ -1,4 +1,4 @@
-import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
 import { fail } from '../failure.js';
 
 /**

@@ -1,11 +1,11 @@
 import { EVENT_LOG_KEY } from '../../../src/cluster/codec/records.js';
-import type { Replica } from '../../../src/manager/replica/replica.js';
 import type { StateDigest } from '../../../src/manager/peers/transport.js';
+import type { Replica } from '../../../src/manager/replica/replica.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { SimManager } from '../box.js';
 import { getDifference } from '../difference.js';
 import { fail } from '../failure.js';
-import { digestOfState, DiskDigest } from '../oracle.js';
+import { DiskDigest, digestOfState } from '../oracle.js';
 import type { World } from '../world.js';
 
 /** Checks that a manager's state equals the oracle's state at the same revision. */

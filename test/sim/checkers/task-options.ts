@@ -1,8 +1,8 @@
-import { optionsOf, withOptions } from '../../../src/model/spec.js';
-import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
-import { FINISHED, type Task, type FullSpec } from '../../../src/model/model.js';
-import { fail } from '../failure.js';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
+import { FINISHED, type FullSpec, type Task } from '../../../src/model/model.js';
 import { queueOf } from '../../../src/model/queue.js';
+import { optionsOf, withOptions } from '../../../src/model/spec.js';
+import { fail } from '../failure.js';
 import type { Ledger } from './ledger.js';
 
 /** A task's options and its progress so far. */

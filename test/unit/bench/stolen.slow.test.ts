@@ -1,5 +1,5 @@
 import t from '../../exact-tap.js';
-import { atRest, type CpuTimes, cpuTimes, stolenShare } from '../../../bench/support/stolen.js';
+import { atRest, type CpuTimes, cpuTimes, stolenShare } from '../../support/stolen.js';
 
 const stat = (line: string) => () => `${line}\ncpu0 1 2 3 4 5 6 7 8 9 10\nintr 5\n`;
 

@@ -1,5 +1,5 @@
-import { chownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { once } from 'node:events';
+import { chownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer as createHttpServer } from 'node:http';
 import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -10,6 +10,8 @@ import {
   unmarkServing,
   writeAccess,
 } from '../../../src/agent/files.js';
+import { freePort } from '../../../src/cli/lib/children.js';
+import { resolveTarget } from '../../../src/cli/lib/command.js';
 import {
   chooseLocalAgent,
   findAgents,
@@ -19,12 +21,10 @@ import {
   waitForAgent,
 } from '../../../src/cli/lib/config/agents.js';
 import { findPeers } from '../../../src/cli/lib/config/local-peers.js';
-import { freePort } from '../../../src/cli/lib/children.js';
-import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
-import t from '../../exact-tap.js';
-import { resolveTarget } from '../../../src/cli/lib/command.js';
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
+import { formatToken, SECRET_LENGTH } from '../../../src/protocol/token.js';
+import t from '../../exact-tap.js';
 
 t.test(
   'the token of an agent goes to a port without TLS only while the agent serves',

@@ -18,10 +18,10 @@ import { buffer } from 'node:stream/consumers';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import tar from 'tar-stream';
 import { listKnownSettings } from '../../../src/cli/commands/cluster.js';
-import { type Machine, parseClusterFile } from '../../../src/cli/lib/cluster/file.js';
-import { openRelease, placeDependencies } from '../../../src/cli/lib/cluster/release.js';
-import { openRuntime, PINNED_NODE } from '../../../src/cli/lib/cluster/runtime.js';
-import { formatSettings, listChangedSettings } from '../../../src/cli/lib/cluster/settings.js';
+import { type Machine, parseClusterFile } from '../../../src/installer/file.js';
+import { openRelease, placeDependencies } from '../../../src/installer/release.js';
+import { openRuntime, PINNED_NODE } from '../../../src/installer/runtime.js';
+import { formatSettings, listChangedSettings } from '../../../src/installer/settings.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 

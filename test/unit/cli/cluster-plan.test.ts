@@ -1,21 +1,11 @@
 /** The safety rules of `quorate cluster apply`, on its pure plan. test/machines runs the real thing. */
-import { describeInterruptions, type RunningTask } from '../../../src/cli/lib/cluster/describe.js';
-import type {
-  LedCluster,
-  MachineFacts,
-  Reached,
-  Unreached,
-} from '../../../src/cli/lib/cluster/facts.js';
-import type { Machine } from '../../../src/cli/lib/cluster/file.js';
-import { type Role, runsManager, runsWorker } from '../../../src/cli/lib/cluster/layout.js';
-import {
-  listNames,
-  makePlan,
-  type Situation,
-  type Step,
-} from '../../../src/cli/lib/cluster/plan.js';
-import { planProbes } from '../../../src/cli/lib/cluster/ports.js';
-import { formatSettings, getApiUrl } from '../../../src/cli/lib/cluster/settings.js';
+import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
+import type { LedCluster, MachineFacts, Reached, Unreached } from '../../../src/installer/facts.js';
+import type { Machine } from '../../../src/installer/file.js';
+import { type Role, runsManager, runsWorker } from '../../../src/installer/layout.js';
+import { listNames, makePlan, type Situation, type Step } from '../../../src/installer/plan.js';
+import { planProbes } from '../../../src/installer/ports.js';
+import { formatSettings, getApiUrl } from '../../../src/installer/settings.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 

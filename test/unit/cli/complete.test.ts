@@ -1,8 +1,8 @@
-/** What completion offers. test/e2e/completion.test.ts presses Tab in real shells. */
+/** What completion offers. test/e2e/cli/completion.test.ts presses Tab in real shells. */
 import type { Command } from 'commander';
-import t from '../../exact-tap.js';
 import { COMMANDS } from '../../../src/cli/commands.js';
 import { complete } from '../../../src/cli/complete.js';
+import t from '../../exact-tap.js';
 
 const wordsFor = async (line: string): Promise<string[]> =>
   (await complete(`quorate ${line}`)).match(/^[^\t\n]+/gm) ?? [];

@@ -7,20 +7,20 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { containing } from '../../pattern.js';
-import t, { type Test } from '../../exact-tap.js';
 import { command as manager } from '../../../src/cli/commands/manager.js';
 import { command as worker } from '../../../src/cli/commands/worker.js';
 import {
-  loadConfiguration,
-  type SettingOrigin,
-  type Setting,
   listSettings,
+  loadConfiguration,
+  type Setting,
+  type SettingOrigin,
 } from '../../../src/cli/lib/config/configuration.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
 import { prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { nearest } from '../../../src/protocol/nearest.js';
-import { packageRoot } from '../../package-root.js';
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'quorate-config-'));
 t.teardown(() => rmSync(folder, { recursive: true, force: true }));

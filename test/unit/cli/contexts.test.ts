@@ -1,12 +1,12 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import {
   currentContext,
   updateContextManagers,
   writeContexts,
-} from '../../../src/cli/lib/contexts.js';
+} from '../../../src/terminal/contexts.js';
+import t from '../../exact-tap.js';
 
 const token = `quorate_read_00000000_aaaaaaaa_${'a'.repeat(40)}_${'0'.repeat(32)}`;
 

@@ -1,11 +1,12 @@
 /** `quorate dashboard`, a proxy for a local browser. */
-import t from '../../exact-tap.js';
-import { createHttpTransport } from '../../../src/client/http-call.js';
+
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
-import { until } from '../manager/process-helpers.js';
+import t from '../../exact-tap.js';
+import { isProblem, sendRequest, serve } from '../manager/http-helpers.js';
 import { EMPTY_INPUT, InProcessCluster } from '../manager/in-process.js';
+import { until } from '../manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

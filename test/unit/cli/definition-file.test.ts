@@ -2,12 +2,12 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Compile } from 'typebox/compile';
-import t from '../../exact-tap.js';
 import { DefinitionFile, formatFileSchema } from '../../../src/cli/lib/config/definition-file.js';
 import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
 import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t from '../../exact-tap.js';
 
 const path = join(t.testdir(), 'f.yaml');
 

@@ -1,13 +1,13 @@
 /** The help and the docs agree with the code. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { EXIT } from '../../../src/cli/lib/exit.js';
 import { parseDurationFlag } from '../../../src/cli/lib/parse.js';
-import { taskId } from '../../../src/model/ids.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { taskId } from '../../../src/model/ids.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas/tasks.js';
-import { packageRoot } from '../../package-root.js';
+import { EXIT } from '../../../src/terminal/exit.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const text = readFileSync(join(packageRoot(), 'docs/reference/cli.md'), 'utf8');
 

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';
 import { getCommands } from '../../machines/guide.js';
-import { packageRoot } from '../../package-root.js';
 import { containing } from '../../pattern.js';
+import { packageRoot } from '../../support/package-root.js';
 
 t.test('the first release takes twelve commands, and a later release takes two', async (t) => {
   t.equal(getCommands(/^\d/).length, 12);

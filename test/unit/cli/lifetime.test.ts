@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
 import { createDuplicateCheck } from '../../../src/cli/lib/lifetime.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { waitUntil } from '../worker/programs.js';
 

@@ -3,8 +3,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import t from '../../exact-tap.js';
 import { loadHandlers } from '../../../src/worker/executors/handler/load-handlers.js';
+import t from '../../exact-tap.js';
 
 t.test('the error for a handler file that cannot be loaded says how to fix it', async (t) => {
   // Outside this package, where the package name does not resolve.

@@ -8,10 +8,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import t, { type Test } from '../../exact-tap.js';
 import { overview } from '../../../src/cli/commands.js';
 import { program } from '../../../src/cli/program.js';
-import { packageRoot } from '../../package-root.js';
+import t, { type Test } from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const root = packageRoot();
 const MAIN = join(root, 'dist/src/cli/main.js');

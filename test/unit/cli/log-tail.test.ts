@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { tail } from '../../../src/cli/commands/logs.js';
 import type { Client } from '../../../src/client/client.js';
+import t from '../../exact-tap.js';
 
 /** Returns the text of each chunk that `--tail` prints, for a log that consists of these chunks. */
 async function readTail(lines: number, texts: readonly string[], skipped = 0): Promise<string[]> {

@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { COMMANDS, loadCommand } from '../../../src/cli/commands.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
+import t from '../../exact-tap.js';
 
 t.test('every command that says it lists has ls', async (t) => {
   for (const entry of COMMANDS) {

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { getAgentFolder, writeAccess } from '../../../src/agent/files.js';
 import { withClient } from '../../../src/cli/lib/command.js';
 import t from '../../exact-tap.js';
-import { packageRoot } from '../../package-root.js';
+import { packageRoot } from '../../support/package-root.js';
 
 t.test('a command that finds no leader says so while it retries', async (t) => {
   const main = join(packageRoot(), 'dist/bin/quorate.js');

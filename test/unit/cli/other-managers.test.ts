@@ -1,6 +1,7 @@
 /** Which managers a command uses beside an address that no manager advertises. */
-import t from '../../exact-tap.js';
+
 import { findOtherManagers } from '../../../src/cli/lib/other-managers.js';
+import t from '../../exact-tap.js';
 
 const listed = ['http://10.0.0.1:7101', 'http://10.0.0.2:7101'];
 

@@ -1,30 +1,30 @@
-import t from '../../exact-tap.js';
+import { formatExplanation } from '../../../src/cli/commands/explain.js';
+import { formatFailure, formatTaskState, toTaskExitCode } from '../../../src/cli/commands/run.js';
+import { parseTaskLine } from '../../../src/cli/commands/submit.js';
 import {
   formatLabels,
   formatRun,
   formatTaskDetail,
   formatTaskTable,
 } from '../../../src/cli/lib/describe.js';
-import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { formatError } from '../../../src/cli/lib/exit.js';
-import { formatExplanation } from '../../../src/cli/commands/explain.js';
-import { formatCount, pluralize, formatDuration } from '../../../src/cli/lib/output.js';
 import { formatProgressLine } from '../../../src/cli/lib/progress.js';
-import { toTaskExitCode, formatFailure, formatTaskState } from '../../../src/cli/commands/run.js';
-import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
 import handlers from '../../../src/cli/lib/sample-handlers.js';
-import { parseTaskLine } from '../../../src/cli/commands/submit.js';
-import { optionsOf } from '../../../src/model/spec.js';
-import { taskId } from '../../../src/model/ids.js';
+import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
+import { taskId } from '../../../src/model/ids.js';
+import { TASK_OPTIONS } from '../../../src/model/model.js';
+import { TASK_ROWS } from '../../../src/model/options/task.js';
+import { optionsOf } from '../../../src/model/spec.js';
+import type { HandlerContext } from '../../../src/protocol/handlers.js';
 import {
   type Explanation,
   TaskRequestSchema,
   type TaskView,
 } from '../../../src/protocol/schemas/tasks.js';
-import { TASK_ROWS } from '../../../src/model/options/task.js';
-import type { HandlerContext } from '../../../src/protocol/handlers.js';
+import { formatError } from '../../../src/terminal/exit.js';
+import { formatCount, formatDuration, pluralize } from '../../../src/terminal/output.js';
+import t from '../../exact-tap.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 

@@ -4,11 +4,11 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import t from '../../exact-tap.js';
 import { program } from '../../../src/cli/program.js';
 import { routes } from '../../../src/protocol/routes.js';
 import { DOC_PAGES } from '../../doc-pages.js';
-import { packageRoot } from '../../package-root.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const root = packageRoot();
 const documents = [

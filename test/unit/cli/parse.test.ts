@@ -1,5 +1,3 @@
-import t from '../../exact-tap.js';
-import { EXIT, ExitError, formatError, toExitCode, UsageError } from '../../../src/cli/lib/exit.js';
 import {
   parseConstraint,
   parseCpuMillis,
@@ -10,6 +8,14 @@ import {
 } from '../../../src/cli/lib/parse.js';
 import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
+import {
+  EXIT,
+  ExitError,
+  formatError,
+  toExitCode,
+  UsageError,
+} from '../../../src/terminal/exit.js';
+import t from '../../exact-tap.js';
 
 const usage = (words: RegExp) => ({ name: 'UsageError', message: words });
 const fixedId = () => 'fixed';

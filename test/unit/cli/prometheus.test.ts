@@ -1,8 +1,8 @@
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { configuration } from '../../../src/cli/commands/prometheus.js';
+import t from '../../exact-tap.js';
 import { promtool, RULES } from '../metrics/rules.js';
 
 t.test(

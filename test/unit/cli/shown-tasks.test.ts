@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { formatConditionNote } from '../../../src/cli/lib/describe.js';
 import { getShownAttempt, groupRuns } from '../../../src/model/attempts.js';
 import type { AttemptOutcome } from '../../../src/model/model.js';
@@ -11,7 +10,8 @@ import {
   PENDING_CONDITIONS,
 } from '../../../src/model/task-condition.js';
 import { getPosition, layOutAxis, type Period } from '../../../src/model/time-axis.js';
-import { packageRoot } from '../../package-root.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 t.test('pending tasks have the names of concepts.md', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/concepts.md'), 'utf8');

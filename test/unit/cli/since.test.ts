@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { clusterNowMs, parseSince } from '../../../src/cli/lib/date.js';
+import t from '../../exact-tap.js';
 
 t.test('--since takes durations, dates and times of day', async (t) => {
   const before = clusterNowMs();

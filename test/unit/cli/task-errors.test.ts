@@ -1,10 +1,10 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { CLI_CODES } from '../../../src/cli/lib/exit.js';
-import { packageRoot } from '../../package-root.js';
 import { RECORD_LOST } from '../../../src/model/model.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
+import { CLI_CODES } from '../../../src/terminal/exit.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 

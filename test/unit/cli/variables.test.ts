@@ -1,9 +1,9 @@
 /** Variables and `source` in the file of `apply`. The first table has the results of Compose 5.5.1. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 
 const folder = t.testdir({ 'a.conf': 'port ${ports.http}, ${S}, $$\n' });
 

@@ -6,7 +6,7 @@ import {
   longestGap,
   type TaskRecord,
   type Verdict,
-} from '../../../bench/demo/verdict.js';
+} from '../../support/demo/verdict.js';
 
 /**
  * Evidence from a correct cluster: three tasks, one of them attempted twice because its first

@@ -1,6 +1,7 @@
 /** Invalid flags are refused before the worker starts. */
+
+import { check, command as worker } from '../../../src/cli/commands/worker.js';
 import t from '../../exact-tap.js';
-import { command as worker, check } from '../../../src/cli/commands/worker.js';
 
 /** The result of `quorate config check` for a worker with these flags. */
 async function checked(...flags: string[]): Promise<string> {

@@ -1,10 +1,10 @@
 /** The output of a workflow's tasks, from a scripted cluster. */
 import { setImmediate } from 'node:timers/promises';
-import t from '../../exact-tap.js';
 import { createLinePrinter, WorkflowLogs } from '../../../src/cli/lib/workflow-logs.js';
 import type { LogOptions } from '../../../src/client/logs.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { WorkflowTask } from '../../../src/protocol/schemas/workflows.js';
+import t from '../../exact-tap.js';
 
 const CHUNK_BYTES = 65_536;
 const RUNNING = { state: 'running', startedAt: 1, finishedAt: null } as const;

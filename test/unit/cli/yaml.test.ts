@@ -1,12 +1,12 @@
 /** Faulty YAML gives a usage error with file and line, in each kind of file that the CLI reads. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { readSettings } from '../../../src/cli/lib/config/file.js';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
-import { UsageError } from '../../../src/cli/lib/exit.js';
+import { readSettings } from '../../../src/cli/lib/config/file.js';
 import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
 import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
+import { UsageError } from '../../../src/terminal/exit.js';
+import t from '../../exact-tap.js';
 
 t.test('faulty YAML is a usage error', async (t) => {
   const path = join(t.testdir(), 'f.yaml');

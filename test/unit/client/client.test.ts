@@ -1,17 +1,17 @@
-import t from '../../exact-tap.js';
-import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
-import { SubmitBatcher, estimateBytes, withPayload } from '../../../src/client/submit-batcher.js';
+import { randomBytes } from 'node:crypto';
 import { Client } from '../../../src/client/client.js';
-import { RETRYABLE_CODES } from '../../../src/client/retry.js';
+import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
 import { Managers } from '../../../src/client/managers.js';
+import { RETRYABLE_CODES } from '../../../src/client/retry.js';
+import { estimateBytes, SubmitBatcher, withPayload } from '../../../src/client/submit-batcher.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { decodeValue } from '../../../src/shared/payload.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
-import { FakeCluster, refusal } from './fake-cluster.js';
+import { decodeValue } from '../../../src/shared/payload.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
-import { seededRandom } from '../../seeded-random.js';
-import { randomBytes } from 'node:crypto';
+import { seededRandom } from '../../support/seeded-random.js';
+import { FakeCluster, refusal } from './fake-cluster.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';
+import t from '../../exact-tap.js';
 
 /** Nothing listens on this port. */
 const managers = ['http://127.0.0.1:1'];

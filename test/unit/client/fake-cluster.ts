@@ -1,14 +1,12 @@
-import { decodeToValues } from '../../../src/shared/payload.js';
-import type { ClusterRef } from '../../../src/protocol/timeline.js';
-import type { Clock } from '../../../src/shared/clock.js';
-import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
+import { LineQueue } from '../../../src/client/lines.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import {
   type ErrorCode,
-  problem,
   errorToProblem,
   fieldError,
+  problem,
 } from '../../../src/protocol/errors.js';
-import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
+import type { RequestInput, ResponseOf } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas/tasks.js';
 import type {
@@ -17,8 +15,10 @@ import type {
   RegisterBody,
   ReportsBody,
 } from '../../../src/protocol/schemas/workers.js';
-import { LineQueue } from '../../../src/client/lines.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { ClusterRef } from '../../../src/protocol/timeline.js';
+import type { RequestResult, Transport } from '../../../src/protocol/transport.js';
+import type { Clock } from '../../../src/shared/clock.js';
+import { decodeToValues } from '../../../src/shared/payload.js';
 
 type Item = ReportsBody['items'][number];
 

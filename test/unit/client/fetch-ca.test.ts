@@ -2,12 +2,12 @@ import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
-import t from '../../exact-tap.js';
 import { computeFingerprint } from '../../../src/client/fetch-ca.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
-import { issueCertificate, createCa } from '../../../src/manager/keys/certificates.js';
+import { createCa, issueCertificate } from '../../../src/manager/keys/certificates.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/shared/random.js';
+import t from '../../exact-tap.js';
 
 t.test(
   'only the CA that the token names is trusted, whatever else the first response contains',

@@ -1,7 +1,8 @@
 /** The submits of a group commit in the order of the calls. */
-import t from '../../exact-tap.js';
+
 import { QuorateClient, type QuorateClientOptions } from '../../../src/client/index.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { ServiceCluster } from '../services/helpers.js';
 import { FakeCluster } from './fake-cluster.js';

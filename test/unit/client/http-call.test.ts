@@ -1,18 +1,18 @@
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
-import t, { type Test } from '../../exact-tap.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
 import { encodeTarget } from '../../../src/client/request.js';
-import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import { problem } from '../../../src/protocol/errors.js';
-import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
-import { freePort } from '../manager/process-helpers.js';
-import { ManualClock } from '../../manual-clock.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { problem } from '../../../src/protocol/errors.js';
+import { LineSplitter } from '../../../src/protocol/ndjson.js';
+import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import t, { type Test } from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+import { freePort } from '../manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { createList } from '../../../src/client/list.js';
+import t from '../../exact-tap.js';
 
 function setUp(options: Parameters<typeof createList<string[], string>>[2] = {}) {
   const seen = { requests: 0 };

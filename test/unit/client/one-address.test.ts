@@ -1,12 +1,13 @@
 /** A client that reaches the managers through one address, in virtual time. */
-import t from '../../exact-tap.js';
+
 import { QuorateClient } from '../../../src/client/index.js';
 import { createAddressPolicy } from '../../../src/client/learned-address.js';
 import { parseResponse } from '../../../src/client/response.js';
 import type { Transport } from '../../../src/protocol/transport.js';
 import { sleep } from '../../../src/shared/clock.js';
+import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
-import { seededRandom } from '../../seeded-random.js';
+import { seededRandom } from '../../support/seeded-random.js';
 import { FakeCluster } from './fake-cluster.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };

@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { AttemptLogs } from '../../../src/cluster/state/history/attempt-logs.js';
 import { epoch, nodeId, taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 
 t.test('the logs of a task are bounded, and adding one writes few records', async (t) => {
   const [logs, restored] = [new AttemptLogs(), new AttemptLogs()];

@@ -1,10 +1,11 @@
 /** What each end of an attempt costs its task. */
-import t from '../../exact-tap.js';
+
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { toAssignment } from '../../../src/cluster/queries/views.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { Cluster, item, NOTHING, submit, readInline } from './helpers.js';
+import t from '../../exact-tap.js';
+import { Cluster, item, NOTHING, readInline, submit } from './helpers.js';
 
 const NO_BACKOFF = { backoff: { delay: 0 } };
 const lose = (c: Cluster) =>

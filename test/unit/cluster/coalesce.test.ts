@@ -1,10 +1,11 @@
 /** Unique keys where they meet retries, limits and bulk calls. */
-import t from '../../exact-tap.js';
+
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import type { NodeEntry } from '../../../src/cluster/state/entries.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Unique } from '../../../src/model/model.js';
-import { changesIn, Cluster, handler, item, submit } from './helpers.js';
+import t from '../../exact-tap.js';
+import { Cluster, changesIn, handler, item, submit } from './helpers.js';
 
 const MODES = ['reject', 'ignore', 'replace', 'coalesce'] as const;
 const keyed = (

@@ -1,26 +1,27 @@
 /** Encoding and decoding of log entries and state records. */
-import { specOf, withStatus } from '../../../src/model/spec.js';
-import type { TaskStatus, FullTask } from '../../../src/model/model.js';
-import t from '../../exact-tap.js';
-import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
-import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
+
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
-import {
-  decodeTaskIds,
-  decodeMeta,
-  encodeUnfinishedPack,
-  decodeFinishedHeader,
-  decodePack,
-} from '../../../src/cluster/codec/records.js';
-import type { CommandBatch, Command } from '../../../src/model/command.js';
-import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { validateJson } from '../../../src/cluster/codec/json.js';
-import { type Attempt, type Json, NO_RESULT } from '../../../src/model/model.js';
-import { StateRestorer } from '../../../src/cluster/state/restore.js';
-import { findTask, taskView } from '../../../src/cluster/queries/views.js';
+import {
+  decodeFinishedHeader,
+  decodeMeta,
+  decodePack,
+  decodeTaskIds,
+  encodeUnfinishedPack,
+} from '../../../src/cluster/codec/records.js';
+import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { bare, handler, item, register, submit, readInline } from './helpers.js';
+import { findTask, taskView } from '../../../src/cluster/queries/views.js';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { NODES } from '../../../src/cluster/state/entities.js';
+import { StateRestorer } from '../../../src/cluster/state/restore.js';
+import type { Command, CommandBatch } from '../../../src/model/command.js';
+import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
+import type { FullTask, TaskStatus } from '../../../src/model/model.js';
+import { type Attempt, type Json, NO_RESULT } from '../../../src/model/model.js';
+import { specOf, withStatus } from '../../../src/model/spec.js';
+import t from '../../exact-tap.js';
+import { bare, handler, item, readInline, register, submit } from './helpers.js';
 
 const NASTY = [
   '',

@@ -2,11 +2,12 @@
  * Delays and deadlines take effect at the time of a batch, identically on every replica and across
  * restarts.
  */
-import t from '../../exact-tap.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
-import { checkInvariants } from '../../invariants.js';
+
 import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queue.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
+import t from '../../exact-tap.js';
+import { checkInvariants } from '../../invariants.js';
 import { bare, Cluster, register, submit } from './helpers.js';
 
 const tick = { type: 'tick' } as const;

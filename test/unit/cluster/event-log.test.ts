@@ -1,19 +1,20 @@
 /** The event log: what it contains, what it never contains, and how much of it is kept. */
-import { withOptions } from '../../../src/model/spec.js';
-import t from '../../exact-tap.js';
+
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
 import {
+  ALL_EVENTS_PREFIX,
   eventPackKey,
   USER_EVENTS_PREFIX,
-  ALL_EVENTS_PREFIX,
 } from '../../../src/cluster/codec/records.js';
+import { EventTail } from '../../../src/cluster/queries/events.js';
 import { StateRestorer } from '../../../src/cluster/state/restore.js';
 import { createState } from '../../../src/cluster/state/state.js';
-import { type Event, getEventType } from '../../../src/model/event.js';
 import type { Command } from '../../../src/model/command.js';
+import { type Event, getEventType } from '../../../src/model/event.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
-import { EventTail } from '../../../src/cluster/queries/events.js';
-import { changesIn, Cluster, handler, Replica, submit } from './helpers.js';
+import { withOptions } from '../../../src/model/spec.js';
+import t from '../../exact-tap.js';
+import { Cluster, changesIn, handler, Replica, submit } from './helpers.js';
 
 const lineOf = (change: Event): string =>
   [

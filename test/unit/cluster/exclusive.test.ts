@@ -1,7 +1,8 @@
 /** An exclusive attempt that is given up stays open until its lease has run out. */
-import t from '../../exact-tap.js';
+
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { Cluster, item, register } from './helpers.js';
 
 const [a, n] = [taskId('a'), nodeId('n')];

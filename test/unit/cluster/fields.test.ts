@@ -3,23 +3,24 @@
  * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
  * attempts, results and nodes do.
  */
-import t from '../../exact-tap.js';
+
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
 import {
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
   NODE_SPEC,
-  PLACEMENT_OPTIONS,
   OWN_OPTIONS,
+  PLACEMENT_OPTIONS,
   RUN_OPTIONS,
   SHARED_OPTIONS,
-  TASK_OPTIONS,
   STORED_OPTIONS,
+  TASK_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../../src/model/model.js';
 import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
+import t from '../../exact-tap.js';
 
 for (const table of [
   TASK_OPTIONS,

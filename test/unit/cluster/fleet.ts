@@ -1,6 +1,6 @@
 /** Nodes that run and fail tasks in virtual time, over the real `apply` and a leader's scheduler. */
 import assert from 'node:assert/strict';
-import { specFromRequest, type SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
@@ -9,7 +9,7 @@ import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { item, register, Replica, submit } from './helpers.js';
+import { item, Replica, register, submit } from './helpers.js';
 
 export type Fate = 'ok' | 'fail' | 'failForGood' | 'reject';
 export const START = 1_000_000;

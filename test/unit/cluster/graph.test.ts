@@ -1,8 +1,7 @@
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+import { randomBytes } from 'node:crypto';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { MAX_WORK_PER_BATCH } from '../../../src/cluster/commands/members.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';
@@ -11,14 +10,15 @@ import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/wor
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/model.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
 import { countTasks } from '../../../src/model/workflow.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import { encodeValue } from '../../../src/shared/payload.js';
+import t from '../../exact-tap.js';
 import { WorkflowChecker } from '../../sim/checkers/workflows.js';
 import { SimRandom } from '../../sim/random.js';
-import { Cluster, handler, item, register, Replica, submit } from './helpers.js';
-import { randomBytes } from 'node:crypto';
-import type { EncodedPayload } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/shared/payload.js';
+import { slow } from '../../slow.js';
+import { Cluster, handler, item, Replica, register, submit } from './helpers.js';
 
 type Links = Pick<TaskRequest, 'dependsOn' | 'array'> & { readonly input?: Uint8Array };
 const toSpec = (id: string, { input, ...links }: Links): FullSpec =>

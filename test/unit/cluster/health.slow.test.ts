@@ -1,30 +1,30 @@
-import t from '../../exact-tap.js';
-import { loadBuild } from '../../../bench/scheduler/cluster.js';
-import { drawSituation, playSituation } from '../../../bench/scheduler/situations.js';
-import { packageRoot } from '../../package-root.js';
+import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { listTrouble, findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
+import { queueView } from '../../../src/cluster/queries/queues.js';
+import { findDegradedNodes, listTrouble } from '../../../src/cluster/queries/trouble.js';
+import { nodeView } from '../../../src/cluster/queries/views.js';
 import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
+import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { handlerOf, type Task } from '../../../src/model/model.js';
-import { formatExplanation } from '../../../src/cli/commands/explain.js';
-import { queueView } from '../../../src/cluster/queries/queues.js';
-import { nodeView } from '../../../src/cluster/queries/views.js';
-import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import { register } from './helpers.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { loadBuild } from '../../support/scheduler/cluster.js';
+import { drawSituation, playSituation } from '../../support/scheduler/situations.js';
 import {
   createHalfFull,
   draw,
-  failIf,
   type Fate,
   Fleet,
-  on,
+  failIf,
   type Options,
+  on,
   run,
   START,
 } from './fleet.js';
+import { register } from './helpers.js';
 
 t.test('a good task behind bad inputs starts within a minute', async (t) => {
   for (const [count, options] of [

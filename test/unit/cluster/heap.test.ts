@@ -1,6 +1,6 @@
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
 import { Heap } from '../../../src/cluster/state/heap.js';
+import t from '../../exact-tap.js';
 
 interface Item {
   key: number;

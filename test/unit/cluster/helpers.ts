@@ -1,49 +1,49 @@
-import { createSpec } from '../../../src/model/spec.js';
-import type { EntryWrite, HistoryWrite } from '../../../src/model/history.js';
 import assert from 'node:assert/strict';
-import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
-import { NODE_SPEC, type FullTask, type Task } from '../../../src/model/model.js';
+import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
+import { decodePack, FINISHED_RANGE } from '../../../src/cluster/codec/records.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import { markDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
-import { FINISHED_RANGE, decodePack } from '../../../src/cluster/codec/records.js';
-import type {
-  CommandBatch,
-  Command,
-  LocalAttempt,
-  Outcome,
-  ReportItem,
-} from '../../../src/model/command.js';
-import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
-import { checkInvariants, checkPayloads } from '../../invariants.js';
-import type {
-  Capabilities,
-  AttemptResult,
-  NodeSpec,
-  Resources,
-  TaskTemplate,
-} from '../../../src/model/model.js';
-import type { PayloadReader } from '../../../src/model/payload.js';
-import { StateRestorer, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
-import type { EventLog } from '../../../src/cluster/state/event-log.js';
-import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
-import type { Event } from '../../../src/model/event.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { type EventLogFilter, EventTail } from '../../../src/cluster/queries/events.js';
+import { readHistory } from '../../../src/cluster/queries/history.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
+import { liveRecords, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import type { EventLog } from '../../../src/cluster/state/event-log.js';
+import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
+import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.js';
 import {
   type ApplyResult,
   type ClusterEvent,
   type ClusterState,
-  type RecordLookup,
   createState,
+  type RecordLookup,
 } from '../../../src/cluster/state/state.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
-import { encodeValue } from '../../../src/shared/payload.js';
-import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
-import { readHistory } from '../../../src/cluster/queries/history.js';
 import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
+import type {
+  Command,
+  CommandBatch,
+  LocalAttempt,
+  Outcome,
+  ReportItem,
+} from '../../../src/model/command.js';
+import type { Event } from '../../../src/model/event.js';
+import type { EntryWrite, HistoryWrite } from '../../../src/model/history.js';
+import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
+import type {
+  AttemptResult,
+  Capabilities,
+  NodeSpec,
+  Resources,
+  TaskTemplate,
+} from '../../../src/model/model.js';
+import { type FullTask, NODE_SPEC, type Task } from '../../../src/model/model.js';
+import type { PayloadReader } from '../../../src/model/payload.js';
+import { createSpec } from '../../../src/model/spec.js';
+import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import { encodeValue } from '../../../src/shared/payload.js';
+import { checkInvariants, checkPayloads } from '../../invariants.js';
 
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });

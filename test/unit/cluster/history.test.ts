@@ -1,18 +1,19 @@
 /** The managers' side of a task's history (docs/internals/history.md). */
-import t from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
+
 import { toTemplate } from '../../../src/cluster/commands/links.js';
-import { checkpointViews } from '../../../src/cluster/queries/history-views.js';
 import { getStepKey, listChildResults, readHistory } from '../../../src/cluster/queries/history.js';
+import { checkpointViews } from '../../../src/cluster/queries/history-views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command, CommandOf } from '../../../src/model/command.js';
+import type { EntryWrite } from '../../../src/model/history.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { type TaskTemplate, WORKFLOW_RUN } from '../../../src/model/model.js';
 import type { SerializedValue } from '../../../src/model/payload.js';
-import type { EntryWrite } from '../../../src/model/history.js';
 import { queueOf } from '../../../src/model/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 import { Cluster, NEWEST_VERSION, submit } from './helpers.js';
 
 type Entry = EntryWrite<TaskTemplate>;

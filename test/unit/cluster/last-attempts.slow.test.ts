@@ -1,10 +1,10 @@
-import t from '../../exact-tap.js';
 import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
-import { explain } from '../../../src/scheduler/explain/explain.js';
 import { FIRST_VERSION } from '../../../src/model/versions.js';
-import { createHalfFull, failIf, Fleet, on, run, START } from './fleet.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
+import t from '../../exact-tap.js';
+import { createHalfFull, Fleet, failIf, on, run, START } from './fleet.js';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;

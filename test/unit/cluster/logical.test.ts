@@ -1,5 +1,3 @@
-import { createTask, withOptions, withStatus } from '../../../src/model/spec.js';
-import t from '../../exact-tap.js';
 import * as codec from '../../../src/cluster/codec/records.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
@@ -7,16 +5,18 @@ import { DigestBuilder } from '../../../src/manager/replica/digest.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
 import {
+  type FullTask,
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
   NODE_SPEC,
   STORED_OPTIONS,
-  type FullTask,
 } from '../../../src/model/model.js';
 import { QUEUE_SETTINGS } from '../../../src/model/queue.js';
 import { NEW_SCHEDULE } from '../../../src/model/schedule.js';
 import { DEFAULT_SETTINGS } from '../../../src/model/settings.js';
+import { createTask, withOptions, withStatus } from '../../../src/model/spec.js';
+import t from '../../exact-tap.js';
 import { BLANK_SPEC, Replica, submit } from './helpers.js';
 
 type Records = Iterable<readonly [string, Uint8Array]>;

@@ -1,7 +1,7 @@
-import t from '../../exact-tap.js';
 import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { bare, Cluster, register } from './helpers.js';
 
 const n = nodeId('n');

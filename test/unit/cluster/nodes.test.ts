@@ -1,8 +1,9 @@
 /** The life cycle of nodes: registration, draining, loss, return and removal. */
-import t from '../../exact-tap.js';
+
+import { nodeView } from '../../../src/cluster/queries/views.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session } from '../../../src/model/ids.js';
-import { nodeView } from '../../../src/cluster/queries/views.js';
+import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
 const drain = (id: string, draining = true): Command => ({

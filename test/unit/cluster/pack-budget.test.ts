@@ -1,9 +1,9 @@
 /** Due work on tasks that are scattered over a backlog: what one batch reads, on every replica. */
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { epoch, nodeId, session, taskId } from '../../../src/model/ids.js';
 import { withOptions } from '../../../src/model/spec.js';
+import t from '../../exact-tap.js';
 import { handler, NEWEST_VERSION, Replica, register, submit } from './helpers.js';
 import { array, job } from './refusals/story.js';
 

@@ -1,10 +1,11 @@
 /** Paused tasks are never started. Running attempts continue. */
-import t from '../../exact-tap.js';
-import type { Command } from '../../../src/model/command.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
+
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
+import t from '../../exact-tap.js';
 import { bare, Cluster } from './helpers.js';
 
 const pause = (queue: string | null = null): Command => ({ type: 'pause', queue });

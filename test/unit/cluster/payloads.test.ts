@@ -2,21 +2,22 @@
  * Large inputs and results. Each operation runs on a leader, a follower and a replica that restarts. They must read
  * the same inputs, and the restart checks that no record is lost or left behind.
  */
-import t from '../../exact-tap.js';
+
+import { toStoredPayload, toTemplateInput } from '../../../src/cluster/codec/payload.js';
+import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { sameInput, specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { payloadKey } from '../../../src/cluster/codec/records.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
-import { BLANK_SPEC, Cluster, handler, submit } from './helpers.js';
-import { toStoredPayload, toTemplateInput } from '../../../src/cluster/codec/payload.js';
 import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import type { Command } from '../../../src/model/command.js';
+import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { NO_RESULT } from '../../../src/model/model.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import type { Command } from '../../../src/model/command.js';
 import { decodeToValues, encodeValue } from '../../../src/shared/payload.js';
+import t from '../../exact-tap.js';
+import { BLANK_SPEC, Cluster, handler, submit } from './helpers.js';
 
 const large = (seed: string, length = 5000) => ({
   run: { ...handler, input: { a: 1, text: ''.padEnd(length, `${seed}\t語\0`) } },

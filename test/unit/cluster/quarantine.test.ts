@@ -1,8 +1,9 @@
 /** Workers that crash, and the tasks suspected of causing it. */
-import t from '../../exact-tap.js';
+
 import { nodeId, session } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
+import t from '../../exact-tap.js';
 import { Cluster, item } from './helpers.js';
 
 /** A node with four slots whose worker crashed twice while running these tasks, and has restarted. */

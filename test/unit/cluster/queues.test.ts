@@ -1,10 +1,10 @@
 /** Settings, limits, order and counts of queues. Each operation runs on three replicas; one restarts. */
-import type { TaskEntry } from '../../../src/cluster/state/state.js';
+
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
+import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -16,6 +16,7 @@ import {
 } from '../../../src/model/queue.js';
 import { chargeStart, rateOpensAt } from '../../../src/model/rate.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
+import t from '../../exact-tap.js';
 import { bare, Cluster, submit } from './helpers.js';
 
 const HOUR = 3_600_000;

@@ -1,9 +1,10 @@
 /** Rate limits without a burst whose period is longer than a minute. */
-import t from '../../exact-tap.js';
+
 import { raiseVersion } from '../../../src/cluster/commands/versions.js';
 import type { QueuePatch, RateBucket } from '../../../src/model/queue.js';
 import { chargeStart, countAllowed, rateOpensAt } from '../../../src/model/rate.js';
 import { FIRST_VERSION, VERSIONS } from '../../../src/model/versions.js';
+import t from '../../exact-tap.js';
 import { draw, Fleet } from './fleet.js';
 
 const MINUTE = 60_000;

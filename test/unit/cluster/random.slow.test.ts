@@ -2,13 +2,13 @@
  * Random commands with fixed seeds: every guarantee holds in any order, and a restart changes
  * nothing.
  */
-import { fromTemplate } from '../../../src/model/workflow.js';
+
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
 import { decodeBatch, encodeBatch } from '../../../src/cluster/commands/command-batch.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
+import type { Command, CommandBatch, Outcome } from '../../../src/model/command.js';
 import { type Event, isBefore } from '../../../src/model/event.js';
-import type { CommandBatch, Command, Outcome } from '../../../src/model/command.js';
 import {
   epoch,
   type NodeId,
@@ -18,9 +18,10 @@ import {
   taskId,
 } from '../../../src/model/ids.js';
 import { FINISHED, type Task } from '../../../src/model/model.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
-import { plan } from '../../plan.js';
-import { changesIn, handler, item, register, Replica, submit } from './helpers.js';
+import { fromTemplate } from '../../../src/model/workflow.js';
+import t from '../../exact-tap.js';
+import { plan } from '../../support/plan.js';
+import { changesIn, handler, item, Replica, register, submit } from './helpers.js';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];

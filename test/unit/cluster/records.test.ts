@@ -1,29 +1,29 @@
 /** Which state records are written, when, and how they are read back. */
-import t from '../../exact-tap.js';
-import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import { markDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+
 import {
   decodeFinishedHeader,
+  decodePack,
   finishedKey,
   packKey,
-  decodePack,
 } from '../../../src/cluster/codec/records.js';
+import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
+import { findTask, nodeView, taskView, toAssignment } from '../../../src/cluster/queries/views.js';
+import { dirtyCount, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
+import { hashString } from '../../../src/cluster/state/id-hash.js';
+import { handlerHash } from '../../../src/cluster/state/pack-header.js';
+import type { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/model.js';
-import { handlerHash } from '../../../src/cluster/state/pack-header.js';
-import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
-import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
-import { hashString } from '../../../src/cluster/state/id-hash.js';
-import type { createState } from '../../../src/cluster/state/state.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import type { NodeView as ProtocolNodeView } from '../../../src/protocol/schemas/nodes.js';
 import type { TaskView as ProtocolTaskView } from '../../../src/protocol/schemas/tasks.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { toAssignment, nodeView } from '../../../src/cluster/queries/views.js';
-import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
-import { bare, Cluster, item, register, submit, readInline } from './helpers.js';
+import t from '../../exact-tap.js';
+import { bare, Cluster, item, readInline, register, submit } from './helpers.js';
 
 /** Without the event log, which has tests of its own. */
 const keys = (state: ReturnType<typeof createState>) =>

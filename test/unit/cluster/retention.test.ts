@@ -1,12 +1,12 @@
-import { containing } from '../../pattern.js';
-import t from '../../exact-tap.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { DEFAULT_LIMITS, type Limits } from '../../../src/manager/shared/config.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 import { Cluster, handler, item, submit } from './helpers.js';
 
 const WINDOW_MS = DEFAULT_LIMITS.retryWindowMs;

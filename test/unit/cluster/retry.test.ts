@@ -2,9 +2,10 @@
  * Manual retries of finished tasks. If an id has finished twice, the newer result counts, wherever
  * it is stored.
  */
-import t from '../../exact-tap.js';
+
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { Cluster, item, submit } from './helpers.js';
 
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });

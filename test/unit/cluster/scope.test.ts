@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { Cluster, register, submit } from './helpers.js';
 
 const scope = ['work', 'team-*'];

@@ -1,15 +1,15 @@
 /** docs/internals/state.md shows a task exactly as it is stored in the log and in the state. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
-import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
+import { encodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
-import { packageRoot } from '../../package-root.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 t.test(
   'the log entry and the records in docs/internals/state.md match what is written',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
 import { StickyMap } from '../../../src/cluster/state/sticky-map.js';
-import { seededRandom } from '../../seeded-random.js';
+import t from '../../exact-tap.js';
+import { seededRandom } from '../../support/seeded-random.js';
 
 t.test('a sticky map has the content of a Map, whatever comes and goes', async (t) => {
   const random = seededRandom(1);

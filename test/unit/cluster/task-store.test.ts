@@ -1,11 +1,10 @@
 /** Unfinished tasks in memory: their packs, their ids, and what they share. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
+import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
-import { checkInvariants } from '../../invariants.js';
 import type { Task } from '../../../src/model/model.js';
 import {
   NEW_STATUS,
@@ -13,12 +12,13 @@ import {
   SHARED_OPTIONS,
   TASKS_PER_UNFINISHED_PACK,
 } from '../../../src/model/model.js';
-import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { findTask } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { plan } from '../../plan.js';
-import { bare, Cluster, handler, item, register, Replica, submit } from './helpers.js';
+import t from '../../exact-tap.js';
+import { checkInvariants } from '../../invariants.js';
+import { slow } from '../../slow.js';
+import { plan } from '../../support/plan.js';
+import { bare, Cluster, handler, item, Replica, register, submit } from './helpers.js';
 
 const many = (
   from: number,

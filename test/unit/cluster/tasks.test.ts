@@ -2,15 +2,16 @@
  * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
  * every batch; see helpers.ts.
  */
-import t from '../../exact-tap.js';
-import { type Token, MAX_TOKENS } from '../../../src/model/access.js';
+
+import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
+import { taskView, toAssignment } from '../../../src/cluster/queries/views.js';
+import { MAX_TOKENS, type Token } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
-import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
-import { toAssignment, taskView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { BLANK_SPEC, Cluster, item, submit, readInline } from './helpers.js';
+import t from '../../exact-tap.js';
+import { BLANK_SPEC, Cluster, item, readInline, submit } from './helpers.js';
 
 const cancel = (id: string, reason = 'not needed any more'): Command => ({
   type: 'cancel',

@@ -1,6 +1,5 @@
 /** The texts of a large backlog leave memory: when they do, and what they count. */
 import { randomBytes } from 'node:crypto';
-import t from '../../exact-tap.js';
 import { encodeUnfinishedPack, splitKey } from '../../../src/cluster/codec/records.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
@@ -16,6 +15,7 @@ import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { ClusterSettings } from '../../../src/model/settings.js';
 import { FIRST_VERSION } from '../../../src/model/versions.js';
+import t from '../../exact-tap.js';
 import { Cluster, handler, NEWEST_VERSION, Replica, submit } from './helpers.js';
 
 const MIB = 1 << 20;

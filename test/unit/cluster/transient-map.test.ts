@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { TransientMap } from '../../../src/cluster/state/transient-map.js';
+import t from '../../exact-tap.js';
 
 t.test(
   'transient maps share nothing, keep their order, and can be emptied during an iteration',

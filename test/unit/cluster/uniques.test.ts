@@ -1,9 +1,10 @@
 /** At most one task holds a unique key, and at most one more waits for it to finish. */
-import t from '../../exact-tap.js';
+
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Unique } from '../../../src/model/model.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
+import t from '../../exact-tap.js';
 import { Cluster, submit } from './helpers.js';
 
 const unique = (

@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { Cluster, submit } from './helpers.js';
 
 const update = (id: string, change: { priority?: number; runAt?: number }): Command => ({

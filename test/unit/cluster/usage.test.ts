@@ -1,11 +1,12 @@
 /**
  * The size limit of the state. Each operation runs on a leader, a follower and a replica that restarts.
  */
+
+import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
+import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
 import { withOptions } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
-import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
-import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { BLANK_SPEC, Cluster, handler, register, submit } from './helpers.js';
 
 const leaveSpace = (c: Cluster, bytes: number) =>

@@ -1,13 +1,13 @@
-import t from '../../exact-tap.js';
 import {
-  resetGatedFields,
-  type VersionReport,
   findGatedOption,
   nextVersionCommand,
+  resetGatedFields,
+  type VersionReport,
 } from '../../../src/cluster/commands/versions.js';
 import { NODE_SPEC } from '../../../src/model/model.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/shared/package.js';
+import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
 const NEXT: Versions = {

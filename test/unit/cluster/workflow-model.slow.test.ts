@@ -1,6 +1,5 @@
 /** Compares the state machine with the reference model of workflows, on random graphs. */
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findFinished, findRemains } from '../../../src/cluster/state/finished.js';
@@ -11,9 +10,10 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/model.js';
 import { type OptionChanges, withOptions } from '../../../src/model/spec.js';
 import { getEnding } from '../../../src/model/workflow.js';
+import t from '../../exact-tap.js';
 import { SimRandom } from '../../sim/random.js';
 import { type Action, type Definition, Model, type On, play } from '../../workflow-model.js';
-import { handler, item, register, Replica } from './helpers.js';
+import { handler, item, Replica, register } from './helpers.js';
 
 const NODE = nodeId('n');
 const SKIP_CODE = 78;

@@ -1,4 +1,3 @@
-import t from '../../exact-tap.js';
 import {
   type CollapsibleMember,
   collapse,
@@ -6,6 +5,7 @@ import {
   MAX_STAGES,
 } from '../../../src/cluster/queries/workflow-stages.js';
 import { MAX_WORKFLOW_TASKS } from '../../../src/model/workflow.js';
+import t from '../../exact-tap.js';
 
 const member = (kind: string, ...dependencies: number[]) => ({ kind, dependencies });
 const times = <Item>(length: number, create: (index: number) => Item): Item[] =>

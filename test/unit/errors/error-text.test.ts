@@ -1,10 +1,11 @@
 /** A thrown error on its way to fields, and from there to text. */
-import t from '../../exact-tap.js';
+
 import { splitReport } from '../../../src/manager/api/handlers/reports.js';
 import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
 import { parseStack } from '../../../src/shared/v8-stack.js';
 import { describeThrown, errorToOutcome } from '../../../src/worker/executors/errors.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
+import t from '../../exact-tap.js';
 
 const withStack = <Thrown extends Error>(error: Thrown, ...calls: string[]): Thrown =>
   Object.assign(error, { stack: [String(error), ...calls].join('\n    at ') });

@@ -3,7 +3,6 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runInThisContext } from 'node:vm';
 import { transformSync } from 'esbuild';
-import t from '../../exact-tap.js';
 import {
   describeFailure,
   type FailedTask,
@@ -12,7 +11,8 @@ import {
 import { findStatus } from '../../../src/manager/api/handlers/failures/message.js';
 import { NO_RESULT } from '../../../src/model/model.js';
 import { errorToOutcome } from '../../../src/worker/executors/errors.js';
-import { packageRoot } from '../../package-root.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 /** The causes that are split into several groups, or share a group with another. */
 function findMisgrouped(set: string): string[] {

@@ -1,6 +1,7 @@
 /** Error groups through the SDK, a manager and workers. */
-import t from '../../exact-tap.js';
+
 import { createTestCluster } from '../../../src/testing/index.js';
+import t from '../../exact-tap.js';
 
 function deliver({ status, to }: { status: number; to: string }): never {
   throw Object.assign(new Error(`not delivered to ${to}`), { response: { status } });

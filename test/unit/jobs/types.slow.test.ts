@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
-import { packageRoot } from '../../package-root.js';
+import { packageRoot } from '../../support/package-root.js';
 
 /**
  * A line that ends with a compiler error code must have that error. No other line may have an

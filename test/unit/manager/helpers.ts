@@ -1,35 +1,35 @@
-import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
 import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { Logger } from '../../../src/shared/logger.js';
-import { getNewestVersion } from '../../../src/model/versions.js';
-import { nodeId, session } from '../../../src/model/ids.js';
-import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
-import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
+import type { RaftOptions } from '../../../raft/raft-types.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
-import type { DivergenceStore } from '../../../src/manager/replica/parts.js';
-import type { Histogram } from '../../../src/metrics/histogram.js';
-import { timedStorage } from '../../../src/manager/timed-storage.js';
-import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
   HandoffState,
   MachineStatus,
   PeerTransport,
   TransportEvents,
 } from '../../../src/manager/peers/transport.js';
-import type { Transport } from '../../../src/protocol/transport.js';
+import type { DivergenceStore } from '../../../src/manager/replica/parts.js';
+import { Replica } from '../../../src/manager/replica/replica.js';
+import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
+import { timedStorage } from '../../../src/manager/timed-storage.js';
+import type { Histogram } from '../../../src/metrics/histogram.js';
+import { nodeId, session } from '../../../src/model/ids.js';
+import { getNewestVersion } from '../../../src/model/versions.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
-import { decodeToJson } from '../../../src/shared/payload.js';
 import type { RequestInput } from '../../../src/protocol/http.js';
 import type { JsonRoute, RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import type { AssignmentUpdate, RegisterResponse } from '../../../src/protocol/schemas/workers.js';
-import type { RaftOptions } from '../../../raft/raft-types.js';
-import { checkInvariants } from '../../invariants.js';
+import type { Transport } from '../../../src/protocol/transport.js';
+import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
+import type { Logger } from '../../../src/shared/logger.js';
+import { decodeToJson } from '../../../src/shared/payload.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import { configOf, directoryOf, type Founded, founded } from '../../bootstrapped.js';
+import { checkInvariants } from '../../invariants.js';
 import { SimDisk } from '../../sim/disk.js';
 import { SimRandom } from '../../sim/random.js';
 import { type Process, Scheduler } from '../../sim/scheduler.js';

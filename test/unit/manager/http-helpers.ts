@@ -1,20 +1,20 @@
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
-import type t from '../../exact-tap.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
-import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
-import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
 import {
   createHttpServer,
   type HttpOptions,
   type HttpServer,
 } from '../../../src/manager/api/http/server.js';
+import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
+import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
+import type t from '../../exact-tap.js';
 import { memoryLogger } from './process-helpers.js';
 
 export interface Call {

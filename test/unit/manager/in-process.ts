@@ -2,23 +2,23 @@
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Test } from '../../exact-tap.js';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
-import { systemClock } from '../../../src/shared/clock.js';
 import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
 import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
 import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
 import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
-import { systemRandom } from '../../../src/shared/random.js';
-import { createHttpTransport } from '../../../src/client/http-call.js';
-import { silentLogger } from '../../../src/shared/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
-import type { Transport, RequestResult } from '../../../src/protocol/transport.js';
-import type { ResponseOf, RequestInput } from '../../../src/protocol/http.js';
+import type { RequestInput, ResponseOf } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import type { RequestResult, Transport } from '../../../src/protocol/transport.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import type { Test } from '../../exact-tap.js';
 import { freePort, until } from './process-helpers.js';
 
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { freePort as freePortBut } from '../../../src/cli/lib/children.js';
+import { encodeFrameHeader, type FrameType } from '../../../src/manager/peers/frames.js';
 import type { Logger, LogLevel } from '../../../src/shared/logger.js';
-import { type FrameType, encodeFrameHeader } from '../../../src/manager/peers/frames.js';
 
 /**
  * Resolves when the condition holds, or throws with `what` after `ms`. The default is long enough

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Test } from '../../exact-tap.js';
-import { packageRoot } from '../../package-root.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const SUFFIXES: { readonly [type: string]: RegExp } = {
   histogram: /_(bucket|sum|count)$/,

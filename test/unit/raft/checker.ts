@@ -1,14 +1,14 @@
 import {
   type Configuration,
-  type IndexedConfiguration,
   decodeConfiguration,
-  isVoter,
-  sameConfiguration,
   type Entry,
-  type Message,
+  type IndexedConfiguration,
+  isVoter,
   type LogIndex,
+  type Message,
   type ServerId,
   type SnapshotMeta,
+  sameConfiguration,
   type WriteRequest,
 } from '../../../raft/index.js';
 import type { Disk, Network, Server } from './network.js';

@@ -1,17 +1,17 @@
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
 import {
   type Configuration,
   DecodeError,
   decodeConfiguration,
   decodeEntry,
   decodeMessage,
+  type Entry,
   encodeConfiguration,
   encodeEntry,
   encodeMessage,
-  type Entry,
   type Message,
 } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { entry } from './network.js';
 
 /** The codec for disk and network: values round-trip, and any other input gives a DecodeError. */

@@ -1,14 +1,14 @@
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
 import {
   DEFAULT_OPTIONS,
   encodeConfiguration,
-  type Message,
   MESSAGE_TYPES,
+  type Message,
   Raft,
   type RaftInit,
   type RaftOptions,
 } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { getNumbers } from '../../model/core.js';
 import { change, ids, of, target } from './membership-helpers.js';
 import { entry, OPTIONS, text } from './network.js';

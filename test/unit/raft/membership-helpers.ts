@@ -1,10 +1,10 @@
-import type { Test } from '../../exact-tap.js';
 import {
   type Configuration,
   type Entry,
   encodeConfiguration,
   plainConfiguration,
 } from '../../../raft/index.js';
+import type { Test } from '../../exact-tap.js';
 import { ix, OPTIONS, sid, tm } from './network.js';
 import { Solo, type SoloStart } from './solo.js';
 

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import {
   appendEntries,
   change,

@@ -1,4 +1,3 @@
-import t from '../../exact-tap.js';
 import {
   type Configuration,
   decodeConfiguration,
@@ -8,6 +7,7 @@ import {
   Raft,
   UNKNOWN_CLUSTER,
 } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import {
   appendEntries,
   change,

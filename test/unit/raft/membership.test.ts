@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { isVoter } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import {
   appendEntries,
   change,

@@ -1,5 +1,5 @@
+import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
-import { DEFAULT_OPTIONS, InvariantError, createEffects, Raft } from '../../../raft/index.js';
 import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 

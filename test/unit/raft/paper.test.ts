@@ -1,6 +1,6 @@
 import t from '../../exact-tap.js';
 import { getNumbers } from '../../model/core.js';
-import { Network, OPTIONS, sid, text, getText } from './network.js';
+import { getText, Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 
 /**

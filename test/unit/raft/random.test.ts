@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import type { RaftOptions } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 
 /**

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { appendEntries, configurationEntry, ids, joint, of, T } from './membership-helpers.js';
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';

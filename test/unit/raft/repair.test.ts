@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { Raft, type RaftOptions } from '../../../raft/index.js';
 import { CONTEXT_SPACING } from '../../../raft/state.js';
+import t from '../../exact-tap.js';
 import { ix, Network, OPTIONS, Prng, tm } from './network.js';
 import { initOf, Solo, type SoloStart } from './solo.js';
 

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 

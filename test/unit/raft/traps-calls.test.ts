@@ -1,15 +1,15 @@
-import t from '../../exact-tap.js';
 import {
   type Configuration,
-  encodeConfiguration,
-  type Entry,
-  MESSAGE_TYPES,
   createEffects,
+  type Entry,
+  encodeConfiguration,
+  MESSAGE_TYPES,
   Raft,
 } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
 import { cloneRaft } from '../../model/clone.js';
 import { getNumbers } from '../../model/core.js';
-import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, getText } from './network.js';
+import { entry, getText, ix, Network, OPTIONS, Prng, sid, text, tm } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 /**

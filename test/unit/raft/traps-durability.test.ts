@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { Raft } from '../../../raft/index.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, getText, voters } from './network.js';
+import t from '../../exact-tap.js';
+import { entry, getText, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 /**

@@ -1,14 +1,14 @@
-import t from '../../exact-tap.js';
 import type { Entry } from '../../../raft/index.js';
 import { entryCost, RaftLog } from '../../../raft/log.js';
 import {
+  addToWindow,
   advanceMatch,
   becomeProbe,
   becomeReplicate,
   createProgress,
-  addToWindow,
 } from '../../../raft/progress.js';
 import { reachedByMajority } from '../../../raft/quorum.js';
+import t from '../../exact-tap.js';
 import { getIdentity } from '../../model/identity.js';
 import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, voters } from './network.js';
 import { Solo } from './solo.js';

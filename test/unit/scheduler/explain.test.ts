@@ -1,10 +1,11 @@
 /** The facts in an explanation. */
-import { containing } from '../../pattern.js';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+
 import { PENDING_REASONS } from '../../../src/model/queue.js';
-import { explain, type ExplainContext } from '../../../src/scheduler/explain/explain.js';
+import { type ExplainContext, explain } from '../../../src/scheduler/explain/explain.js';
 import { findPendingReason } from '../../../src/scheduler/explain/pending-reason.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { slow } from '../../slow.js';
 import { Cluster, submit } from '../cluster/helpers.js';
 
 const why = (c: Cluster, id: string, context: Partial<ExplainContext> = {}) =>

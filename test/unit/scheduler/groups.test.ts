@@ -1,7 +1,7 @@
 /** A group that had nothing due goes first, and busy groups do not starve. */
 import t from '../../exact-tap.js';
-import { loadBuild, ReplayCluster } from '../../../bench/scheduler/cluster.js';
-import { packageRoot } from '../../package-root.js';
+import { packageRoot } from '../../support/package-root.js';
+import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
 
 const build = await loadBuild(packageRoot());
 

@@ -1,17 +1,17 @@
 /** Placement that accounts for batches in flight. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
+import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import type { Command, Outcome } from '../../../src/model/command.js';
+import { nodeId, session, taskId } from '../../../src/model/ids.js';
+import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
-import type { Command, Outcome } from '../../../src/model/command.js';
-import { specFromRequest } from '../../../src/cluster/commands/spec.js';
-import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
-import { nodeId, session, taskId } from '../../../src/model/ids.js';
-import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
-import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
-import { plan } from '../../plan.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { handler, item, register, Replica, submit } from '../cluster/helpers.js';
+import { plan } from '../../support/plan.js';
+import { handler, item, Replica, register, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 

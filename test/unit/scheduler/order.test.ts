@@ -1,17 +1,17 @@
 /** Random workloads with queues and groups, against a naive order and against their own variants. */
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
-import { plan } from '../../plan.js';
+import t from '../../exact-tap.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
 import { SimRandom } from '../../sim/random.js';
-import { bare, item, register, Replica, submit } from '../cluster/helpers.js';
+import { slow } from '../../slow.js';
+import { plan } from '../../support/plan.js';
+import { bare, item, Replica, register, submit } from '../cluster/helpers.js';
 
 const NODE = nodeId('n');
 const SLOTS = 6;

@@ -1,14 +1,15 @@
 /** Which node a task gets. */
+
+import type { NodeSpec } from '../../../src/model/model.js';
 import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 import {
   gpuNode,
   loadBuild,
   ReplayCluster,
   type Request,
-} from '../../../bench/scheduler/cluster.js';
-import { fill } from '../../../bench/scheduler/replay.js';
-import type { NodeSpec } from '../../../src/model/model.js';
-import { packageRoot } from '../../package-root.js';
+} from '../../support/scheduler/cluster.js';
+import { fill } from '../../support/scheduler/replay.js';
 
 const build = await loadBuild(packageRoot());
 const gpus = (gpu: number, cores = 0): Request => ({

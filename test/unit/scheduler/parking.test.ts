@@ -1,18 +1,18 @@
 /** Parked tasks cost nothing, and start as soon as they can. */
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
-import { gpuNode, loadBuild, ReplayCluster } from '../../../bench/scheduler/cluster.js';
-import { createBacklog, runUnrelated } from '../../../bench/scheduler/cost.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Constraint } from '../../../src/model/model.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { TaskOrder } from '../../../src/scheduler/order/order.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { packageRoot } from '../../package-root.js';
-import { seededRandom } from '../../seeded-random.js';
+import t from '../../exact-tap.js';
 import { checkNothingCanStart } from '../../sim/checkers/placement.js';
+import { slow } from '../../slow.js';
+import { packageRoot } from '../../support/package-root.js';
+import { gpuNode, loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
+import { createBacklog, runUnrelated } from '../../support/scheduler/cost.js';
+import { seededRandom } from '../../support/seeded-random.js';
 import { bare, item, register, submit } from '../cluster/helpers.js';
 
 const build = await loadBuild(packageRoot());

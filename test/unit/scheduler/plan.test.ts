@@ -1,15 +1,20 @@
 /** Where tasks are placed, and why some are not. */
-import type { NodeId } from '../../../src/model/ids.js';
+
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
-import type { Command } from '../../../src/model/command.js';
+import { nodeView } from '../../../src/cluster/queries/views.js';
 import type { Requirements } from '../../../src/cluster/state/entries.js';
-import { satisfies, satisfiesAll, canPlace, addUsage } from '../../../src/cluster/state/fit.js';
+import { addUsage, canPlace, satisfies, satisfiesAll } from '../../../src/cluster/state/fit.js';
+import {
+  type ClusterState,
+  createState,
+  type TaskEntry,
+} from '../../../src/cluster/state/state.js';
+import type { Command } from '../../../src/model/command.js';
+import type { NodeId } from '../../../src/model/ids.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import {
   type Constraint,
@@ -18,18 +23,14 @@ import {
   NO_SECRETS,
   type Resources,
 } from '../../../src/model/model.js';
-import {
-  type ClusterState,
-  createState,
-  type TaskEntry,
-} from '../../../src/cluster/state/state.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import { findObstacles } from '../../../src/scheduler/explain/filters.js';
-import { hasPlaceable, type Placement, plan } from '../../plan.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { bare, Replica, Cluster, register, submit } from '../cluster/helpers.js';
+import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
+import { hasPlaceable, type Placement, plan } from '../../support/plan.js';
+import { bare, Cluster, Replica, register, submit } from '../cluster/helpers.js';
 
 const into = (c: Cluster, pairsMax = 1000) =>
   plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);

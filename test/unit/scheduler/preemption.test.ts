@@ -1,17 +1,17 @@
 /** Urgent work gets room, and costs the other jobs as little as possible. */
 import assert from 'node:assert/strict';
-import t from '../../exact-tap.js';
 import { canPlace } from '../../../src/cluster/state/fit.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { chooseVictims, sumLoss } from '../../../src/scheduler/room/victims.js';
-import { seededRandom } from '../../seeded-random.js';
+import { Scheduler } from '../../../src/scheduler/scheduler.js';
+import t from '../../exact-tap.js';
 import { watchPasses } from '../../sim/checkers/placement.js';
 import { getLaterLoad, isBeingStopped, mayStop } from '../../sim/checkers/preemption.js';
 import { isQuick } from '../../slow.js';
+import { seededRandom } from '../../support/seeded-random.js';
 import { bare, Cluster, item, register, submit } from '../cluster/helpers.js';
 import { assign, cancel, type Options, setQueue } from '../cluster/refusals/story.js';
 

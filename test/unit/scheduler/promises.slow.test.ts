@@ -1,8 +1,8 @@
 /** The documented order holds beside a backlog, with a real manager and worker in virtual time. */
 
-import t, { type Test } from '../../exact-tap.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 type Input = { name: string; ms: number; fails?: boolean };
 

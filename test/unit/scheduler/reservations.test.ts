@@ -1,15 +1,16 @@
 /** Large tasks do not starve, and cost the others as little as possible. */
-import { containing } from '../../pattern.js';
-import t from '../../exact-tap.js';
-import { loadBuild, ReplayCluster, type Request } from '../../../bench/scheduler/cluster.js';
+
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import { plan } from '../../plan.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
-import { packageRoot } from '../../package-root.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { packageRoot } from '../../support/package-root.js';
+import { plan } from '../../support/plan.js';
+import { loadBuild, ReplayCluster, type Request } from '../../support/scheduler/cluster.js';
 import { submit } from '../cluster/helpers.js';
 
 const build = await loadBuild(packageRoot());

@@ -5,7 +5,7 @@ import { transformSync } from 'esbuild';
 import { defineHandlers, type Handlers } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
-import { packageRoot } from '../../package-root.js';
+import { packageRoot } from '../../support/package-root.js';
 import { until } from '../manager/process-helpers.js';
 
 const page = readFileSync(join(packageRoot(), 'docs/guides/batches.md'), 'utf8');

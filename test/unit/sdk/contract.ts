@@ -1,5 +1,5 @@
-/** What the SDK promises, on `quorate/testing` (testing.test.ts) and a real cluster (e2e/sdk.test.ts). */
-import type { Test } from '../../exact-tap.js';
+/** What the SDK promises, on `quorate/testing` (testing.test.ts) and a real cluster (e2e/tasks/sdk.test.ts). */
+
 import { z } from 'zod';
 import {
   defineHandlers,
@@ -13,6 +13,7 @@ import {
   withMiddleware,
 } from '../../../src/index.js';
 import { MAX_JSON_DEPTH } from '../../../src/model/model.js';
+import type { Test } from '../../exact-tap.js';
 
 export interface Subject {
   createClient(options?: Pick<QuorateClientOptions, 'handlers' | 'middleware'>): QuorateClient;

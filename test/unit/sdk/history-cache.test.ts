@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import type { HistoryEntry } from '../../../src/model/history.js';
 import { ResultCache } from '../../../src/worker/task/result-cache.js';
+import t from '../../exact-tap.js';
 
 t.test('a worker fetches each entry of a history once, until it registers again', async (t) => {
   const cache = new ResultCache();

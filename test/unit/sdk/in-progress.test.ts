@@ -1,8 +1,9 @@
 /** What it means for other tasks that a handler has begun its steps (docs/guides/steps.md). */
+
+import { type HandlerContext, type Handlers, NonRetryableError } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { type Handlers, type HandlerContext, NonRetryableError } from '../../../src/index.js';
-import { createTestCluster } from '../../../src/testing/index.js';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

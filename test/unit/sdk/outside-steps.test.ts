@@ -1,7 +1,8 @@
 /** Handlers that have steps or waits, and also await other things between them. */
-import t, { type Test } from '../../exact-tap.js';
+
 import { type Handler, type Middleware, withMiddleware } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 async function start(t: Test) {
   const cluster = await createTestCluster({ now: 2e12, handlerWait: '1ms' });

@@ -1,6 +1,5 @@
 /** Arrays over inputs and matrices, and the parameters of workflows, through the SDK and the API. */
 import { z } from 'zod';
-import t, { type Test } from '../../exact-tap.js';
 import {
   defineHandlers,
   type HandlerContext,
@@ -10,6 +9,7 @@ import {
 } from '../../../src/index.js';
 import { fillRun } from '../../../src/model/parameters.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 async function start(t: Test) {
   const failing = new Set<string>();

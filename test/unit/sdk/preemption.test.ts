@@ -1,8 +1,8 @@
 /** What the handler of a victim sees, on a real worker with one slot. */
 import { once } from 'node:events';
-import t, { type Test } from '../../exact-tap.js';
 import type { HandlerContext, StoppedError } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 /** Runs `batch`, and submits an urgent task after a minute. Returns both tasks five minutes later. */
 async function play(

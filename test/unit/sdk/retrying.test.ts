@@ -1,10 +1,11 @@
 /** What an operator sees of tasks that keep failing, with real handlers in virtual time. */
-import t, { type Test } from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+
 import type { TaskFilter } from '../../../src/client/client.js';
 import type { Handlers } from '../../../src/protocol/handlers.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import { PostponeError } from '../../../src/worker/executors/errors.js';
+import t, { type Test } from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 
 /** The options of docs/guides/webhooks.md. */
 const DELIVERY = { timeout: '30s', maxAttempts: 10, backoff: { delay: '10s', maxDelay: '1h' } };

@@ -1,7 +1,8 @@
 /** What a user is told about a task behind a long rate limit. */
-import t, { type Test } from '../../exact-tap.js';
+
 import type { QueueOptions } from '../../../src/protocol/schemas/queues.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 const QUOTA = { max: 5, per: '1h' };
 const NOW = Date.parse('2027-01-04T00:00:00Z');

@@ -1,10 +1,10 @@
 /** A step that waits for its next try in its slot, crossed with timeouts, limits, holds and stops. */
 import { Mutex } from 'async-mutex';
-import t from '../../exact-tap.js';
-import type { Test } from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
 import { type Handler, PostponeError, RetryAfterError } from '../../../src/index.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
+import type { Test } from '../../exact-tap.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 import { hang, raise, start } from './step-cluster.js';
 
 const down = raise(new Error('down'));

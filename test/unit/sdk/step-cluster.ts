@@ -1,6 +1,6 @@
-import type { Test } from '../../exact-tap.js';
 import type { CheckedHandler, Handler } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import type { Test } from '../../exact-tap.js';
 
 /** A cluster for the task `main`. `effect` makes a body that logs its run. */
 export async function start(t: Test, handlerWait: number | string = '1m') {

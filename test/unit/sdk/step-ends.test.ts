@@ -3,9 +3,9 @@ import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
 import pLimit from 'p-limit';
+import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
-import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
 import { hang, ONCE, raise, start } from './step-cluster.js';
 
 const down = raise(new Error('down'));

@@ -1,9 +1,9 @@
 /** Histories at their limits, and what operators do with them, through the SDK and a real worker. */
 import { randomBytes } from 'node:crypto';
-import t, { type Test } from '../../exact-tap.js';
-import { isQuick, slow } from '../../slow.js';
 import type { HandlerContext, Handlers } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+import { isQuick, slow } from '../../slow.js';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

@@ -1,7 +1,6 @@
 /** What a handler sees of its steps: retries, errors, checkpoints, its input, deploys and cancels. */
 import { once } from 'node:events';
 import { z } from 'zod';
-import t from '../../exact-tap.js';
 import {
   type Handler,
   NonRetryableError,
@@ -11,6 +10,7 @@ import {
   withMiddleware,
 } from '../../../src/index.js';
 import { traceAttempts } from '../../../src/opentelemetry/index.js';
+import t from '../../exact-tap.js';
 import { ONCE, raise, start } from './step-cluster.js';
 
 t.test('a step has its own count and backoff, which its errors can override', async (t) => {

@@ -4,10 +4,10 @@
  */
 import { randomBytes } from 'node:crypto';
 import pLimit from 'p-limit';
-import t, { type Test } from '../../exact-tap.js';
-import { slow } from '../../slow.js';
 import type { HandlerContext, Handlers } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

@@ -2,9 +2,9 @@
 import { PassThrough } from 'node:stream';
 import { APICallError, generateText } from 'ai';
 import { MockLanguageModelV3 } from 'ai/test';
+import { type Handler, NonRetryableError, toTaskId } from '../../../src/index.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { type Handler, NonRetryableError, toTaskId } from '../../../src/index.js';
 import { ONCE, raise, start } from './step-cluster.js';
 
 class Row {

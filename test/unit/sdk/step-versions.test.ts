@@ -1,5 +1,5 @@
 /** What steps store before and after a cluster version takes effect. */
-import t, { type Test } from '../../exact-tap.js';
+
 import {
   defineHandlers,
   type Handler,
@@ -12,6 +12,7 @@ import { startMemoryManager } from '../../../src/testing/memory-manager.js';
 import { TestCluster } from '../../../src/testing/test-cluster.js';
 import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import { readFailedChildren } from '../../../src/worker/executors/handler/steps/failed-children.js';
+import t, { type Test } from '../../exact-tap.js';
 import { hang, raise } from './step-cluster.js';
 
 const handlers = defineHandlers({

@@ -1,16 +1,16 @@
 /** Steps, waits and children (docs/guides/steps.md), through the SDK and the API, on `quorate/testing`. */
 import { AsyncResource } from 'node:async_hooks';
 import { randomBytes } from 'node:crypto';
-import t, { type Test } from '../../exact-tap.js';
-import { containing } from '../../pattern.js';
-import { slow } from '../../slow.js';
 import {
-  type Handlers,
   type HandlerContext,
+  type Handlers,
   NonRetryableError,
   withMiddleware,
 } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { slow } from '../../slow.js';
 
 type Run = (input: never, context: HandlerContext) => unknown;
 

@@ -1,8 +1,9 @@
 /** Small mistakes and questions of a new user. */
-import t, { type Test } from '../../exact-tap.js';
+
 import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
 import type { WallTime } from '../../../src/model/time.js';
 import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 const NOW = Date.parse('2027-01-04T00:00:00Z');
 

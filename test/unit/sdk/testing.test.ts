@@ -1,8 +1,8 @@
 import { readFile } from 'node:fs/promises';
-import t, { type Test } from '../../exact-tap.js';
 import type { Handlers } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 import { VirtualClock } from '../../../src/testing/virtual-clock.js';
+import t, { type Test } from '../../exact-tap.js';
 import { sdkContract } from './contract.js';
 
 const START = Date.parse('2030-01-01T00:00:00Z');

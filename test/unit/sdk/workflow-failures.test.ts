@@ -1,8 +1,9 @@
 /** What workflows do when things fail, through the SDK and the API, on `quorate/testing`. */
-import t, { type Test } from '../../exact-tap.js';
+
 import { defineHandlers, type HandlerContext, SkipError } from '../../../src/index.js';
 import type { WorkflowRequest } from '../../../src/protocol/schemas/workflows.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
 
 type Member = Omit<WorkflowRequest['tasks'][number], 'run'> & { readonly seconds?: number };
 

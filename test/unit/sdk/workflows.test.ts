@@ -1,6 +1,5 @@
 /** Workflows and arrays through the SDK and the API. D1 to D15 are cases that other systems get wrong. */
-import { containing } from '../../pattern.js';
-import t, { type Test } from '../../exact-tap.js';
+
 import {
   defineHandlers,
   type HandlerContext,
@@ -9,6 +8,8 @@ import {
   type WorkflowTask,
 } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 
 async function start(t: Test) {
   /** The ids of the attempts, and their seconds since the start. */

@@ -1,6 +1,7 @@
 /** Host names across nodes, references that follow a move, and update groups. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 type Services = Record<string, ServiceDefinition>;

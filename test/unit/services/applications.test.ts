@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { ApplyResult } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { callerOf, idsOf, ServiceCluster } from './helpers.js';
 
 const base = { command: ['serve'], update: { minHealthyTime: 100 } };

@@ -1,6 +1,7 @@
 /** A version waits for the dependencies that were applied with it, and fails if they fail. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { idsOf, ServiceCluster } from './helpers.js';
 
 const update = { minHealthyTime: 500, maxFailures: 0 };

@@ -1,9 +1,10 @@
 /** `apply` finds what the state machine would reject before it changes anything. */
-import t from '../../exact-tap.js';
+
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { MAX_QUEUES } from '../../../src/model/queue.js';
 import { MAX_SERVICES } from '../../../src/model/service.js';
 import type { FieldPath, QuorateError } from '../../../src/protocol/errors.js';
+import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
 const run = { type: 'exec', argv: ['true'] };

@@ -1,7 +1,8 @@
 /** What an application that comes from Compose needs of the leader. */
-import t from '../../exact-tap.js';
+
 import { FIRST_VERSION } from '../../../src/model/versions.js';
 import { didYouMean } from '../../../src/protocol/nearest.js';
+import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const db = { image: 'db', update: { minHealthyTime: 100 } };

@@ -1,8 +1,9 @@
 /** Static ports, references and files of services, and what workers allow, as the manager sees them. */
-import t from '../../exact-tap.js';
-import { formatDifference } from '../../../src/model/differences.js';
+
 import { assignmentBytes } from '../../../src/manager/leadership/assignment-update.js';
+import { formatDifference } from '../../../src/model/differences.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const web = (port = 8080): ServiceDefinition => ({ ports: [{ name: 'http', static: port }] });

@@ -1,11 +1,11 @@
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision } from '../../../src/model/ids.js';
 import type { Service } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
+import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { succeeded } from '../manager/helpers.js';
 import { type FakeWorker, nodesOf, ServiceCluster } from './helpers.js';
 

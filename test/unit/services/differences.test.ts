@@ -1,8 +1,9 @@
 /** What `apply` and the list of versions show: only what differs, as it would be typed. */
-import t from '../../exact-tap.js';
+
 import { formatDifference } from '../../../src/model/differences.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { encodeValue } from '../../../src/shared/payload.js';
+import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
 async function differences(c: ServiceCluster, body: object): Promise<string[]> {

@@ -1,13 +1,14 @@
 /** The rules of docs/reference/service-rules.md where two troubles meet. */
-import t from '../../exact-tap.js';
+
 import { waitForRollout } from '../../../src/client/services.js';
-import { systemClock } from '../../../src/shared/clock.js';
 import { changeService, checkService } from '../../../src/cluster/commands/services.js';
 import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
 import { type NodeId, taskId } from '../../../src/model/ids.js';
 import type { Instance, Service, ServiceVersion } from '../../../src/model/service.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import t from '../../exact-tap.js';
 import { type FakeWorker, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const DATA = { source: '/srv/db', target: '/data' };

@@ -1,11 +1,12 @@
 /** The manager's and the worker's side of commands in instances, with a fake process. */
-import t from '../../exact-tap.js';
+
 import type { CallContext } from '../../../src/manager/api/api.js';
 import { HIDDEN } from '../../../src/model/access.js';
 import { EXEC_CHUNK_BYTES, EXEC_LEASE_MS, MAX_EXECS_PER_NODE } from '../../../src/protocol/exec.js';
 import type { ExecStep } from '../../../src/protocol/schemas/exec.js';
 import type { CommandOutput, CommandStarter } from '../../../src/worker/executors/command.js';
 import { ExecSessions } from '../../../src/worker/services/exec-sessions.js';
+import t from '../../exact-tap.js';
 import { callerOf, ServiceCluster } from './helpers.js';
 
 async function open({ isAllowed = true } = {}) {

@@ -1,16 +1,16 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { CallContext, ApiHandlers } from '../../../src/manager/api/api.js';
+import type { NodeEntry } from '../../../src/cluster/state/state.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
-import type { ApplicationHosts } from '../../../src/model/addresses.js';
+import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import type { Role } from '../../../src/model/access.js';
+import type { ApplicationHosts } from '../../../src/model/addresses.js';
+import { FEATURES } from '../../../src/model/features.js';
+import type { NodeId } from '../../../src/model/ids.js';
+import type { ClusterVersion } from '../../../src/model/versions.js';
+import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
-import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
-import type { NodeId } from '../../../src/model/ids.js';
-import type { NodeEntry } from '../../../src/cluster/state/state.js';
-import type { ClusterVersion } from '../../../src/model/versions.js';
-import { FEATURES } from '../../../src/model/features.js';
 
 const STEP_MS = 50;
 const HEARTBEAT_MS = 1000;

@@ -1,6 +1,7 @@
 /** A worker that runs as an instance serves a node of its own, which ends with that instance. */
-import t from '../../exact-tap.js';
+
 import type { NodeId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
 import { type FakeWorker, ServiceCluster } from './helpers.js';
 
 /** The nodes of instances have no slots here, so that no instance is placed on them. */

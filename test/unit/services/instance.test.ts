@@ -1,12 +1,9 @@
 /** The worker's side of an instance, with an executor that the test controls. */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
-import t from '../../exact-tap.js';
 import type { Mount } from '../../../src/model/model.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { DirectoryLocks } from '../../../src/worker/resources/directory-locks.js';
-import { freePort } from '../manager/process-helpers.js';
 import type { InstanceOptions, InstanceStatus, Port } from '../../../src/model/service.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import {
   createOutcome,
@@ -16,6 +13,7 @@ import {
 } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-resources.js';
+import { DirectoryLocks } from '../../../src/worker/resources/directory-locks.js';
 import { checkHttp } from '../../../src/worker/services/checks.js';
 import {
   InstanceAttempt,
@@ -23,7 +21,9 @@ import {
   type InstanceLaunch,
 } from '../../../src/worker/services/instance.js';
 import { chooseBindAddress, PortPool } from '../../../src/worker/services/ports.js';
+import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
+import { freePort } from '../manager/process-helpers.js';
 import { assignment } from '../worker/helpers.js';
 
 const DIGEST = `sha256:${'a'.repeat(64)}`;

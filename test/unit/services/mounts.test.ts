@@ -1,6 +1,7 @@
 /** Two instances of a service never run on one node if either has a writable mount that is not shared. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const DATA = { source: '/srv/db', target: '/data' };

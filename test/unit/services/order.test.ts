@@ -1,12 +1,13 @@
 /** A new version waits for `dependsOn`, and then for `beforeRollout`. */
-import t from '../../exact-tap.js';
+
+import { logIndex } from '../../../raft/ids.js';
 import { waitForRollout } from '../../../src/client/services.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
-import { logIndex } from '../../../raft/ids.js';
-import { batch } from '../storage/helpers.js';
-import { systemClock } from '../../../src/shared/clock.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import t from '../../exact-tap.js';
+import { batch } from '../storage/helpers.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const params = { id: 'api' };

@@ -1,6 +1,7 @@
 /** Nothing stops a serving instance unless its replacement serves, and a failed check only unlists. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { type FakeWorker, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const KINDS: Record<string, ServiceDefinition> = {

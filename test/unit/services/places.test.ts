@@ -1,13 +1,14 @@
 /** A replica keeps its place. In all these tests, jobs that never end wait for every free slot. */
-import t from '../../exact-tap.js';
+
 import { formatNodeTable } from '../../../src/cli/lib/describe.js';
 import { findVersionNodes } from '../../../src/cluster/queries/places.js';
 import type { TaskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
-import { explain as explainTask } from '../../../src/scheduler/explain/explain.js';
 import type { Service } from '../../../src/model/service.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import { explain as explainTask } from '../../../src/scheduler/explain/explain.js';
 import { PortPool } from '../../../src/worker/services/ports.js';
+import t from '../../exact-tap.js';
 import { callerOf, type FakeWorker, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const SLOTS = 3;

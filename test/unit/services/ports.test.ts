@@ -1,6 +1,7 @@
 /** A service keeps its static ports while it has no instance, and gives them up when it is done. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const web = (port = 8080): ServiceDefinition => ({

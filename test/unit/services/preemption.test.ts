@@ -1,8 +1,9 @@
 /** Services and writers of volumes on nodes that are full of preemptible jobs. */
-import t from '../../exact-tap.js';
+
 import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
 import { FIRST_VERSION } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { NEWEST_VERSION } from '../cluster/helpers.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 

@@ -1,8 +1,9 @@
 /** Whatever can fail without a stop happens before the stop. */
-import t from '../../exact-tap.js';
+
 import { waitForRollout } from '../../../src/client/services.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { systemClock } from '../../../src/shared/clock.js';
+import t from '../../exact-tap.js';
 import { idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const params = { id: 'db' };

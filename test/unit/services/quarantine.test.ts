@@ -1,6 +1,7 @@
 /** The jobs of a crashed worker, in a cluster where every node has a service. */
-import t from '../../exact-tap.js';
+
 import { FIRST_VERSION } from '../../../src/model/versions.js';
+import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
 const SERVICE = { update: { minHealthyTime: 0 } };

@@ -1,6 +1,7 @@
 /** An update that cannot succeed costs nothing, and a rollback restores what ran. */
-import t from '../../exact-tap.js';
+
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const CRASH = { command: ['crash'] };

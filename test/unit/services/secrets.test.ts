@@ -1,7 +1,8 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
-import t from '../../exact-tap.js';
+
 import { listMissingSecrets } from '../../../src/cluster/queries/secrets.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const API = 'shop.api';

@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { systemClock } from '../../../src/shared/clock.js';
+import t from '../../exact-tap.js';
 
 /** Replaces the real timers and records their delays. The test fires them. */
 function timers(t: { teardown(undo: () => void): void }) {

@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
 import { nameChunk } from '../../../src/build/chunk-names.js';
-import { packageRoot } from '../../package-root.js';
+import t, { type Test } from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
 
 const LOADER = new URL('../../../src/shared/chunk-loader.js', import.meta.url).href;
 

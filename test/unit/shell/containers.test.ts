@@ -1,30 +1,31 @@
-/** Container code that needs no engine. test/e2e/containers.test.ts covers the rest. */
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+/** Container code that needs no engine. test/e2e/containers/containers.test.ts covers the rest. */
+
 import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { inspect } from 'node:util';
-import t from '../../exact-tap.js';
 import type { ContainerRun } from '../../../src/model/model.js';
-import type { Logger } from '../../../src/shared/logger.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
+import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
+import { findDigest } from '../../../src/worker/executors/docker/image.js';
 import { readFrames } from '../../../src/worker/executors/docker/log-frames.js';
-import { findRegistryLogin } from '../../../src/worker/executors/docker/registry-login.js';
 import {
   ALLOW_ALL,
-  type ContainerPolicy,
   applyPolicy,
+  type ContainerPolicy,
 } from '../../../src/worker/executors/docker/policy.js';
+import { findRegistryLogin } from '../../../src/worker/executors/docker/registry-login.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { until } from '../manager/process-helpers.js';
-import { findDigest } from '../../../src/worker/executors/docker/image.js';
-import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;

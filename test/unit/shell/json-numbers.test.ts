@@ -1,5 +1,4 @@
 import fc from 'fast-check';
-import t from '../../exact-tap.js';
 import {
   parseDocument,
   parsePayload,
@@ -7,6 +6,7 @@ import {
   stringifyJson,
   toBigInt,
 } from '../../../src/model/json-numbers.js';
+import t from '../../exact-tap.js';
 
 const LARGE = '9007199254740993';
 

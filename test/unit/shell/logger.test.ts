@@ -1,6 +1,6 @@
 import { Writable } from 'node:stream';
-import t from '../../exact-tap.js';
 import { stderrLogger } from '../../../src/shared/logger.js';
+import t from '../../exact-tap.js';
 
 /** A stream that fails while `state.full` is set. */
 function disk() {

@@ -1,9 +1,9 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
+import t, { type Test } from '../../exact-tap.js';
 import { SimDisk } from '../../sim/disk.js';
 import { type Home, storageContract } from './contract.js';
 import { OPTIONS, seeded } from './helpers.js';

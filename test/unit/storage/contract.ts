@@ -1,22 +1,22 @@
-import type { Test } from '../../exact-tap.js';
 import { encodeConfiguration } from '../../../raft/codec.js';
-import type { EngineOptions } from '../../../storage/recover.js';
 import { logIndex, serverId } from '../../../raft/ids.js';
+import type { EngineOptions } from '../../../storage/recover.js';
 import type { Storage } from '../../../storage/storage.js';
+import type { Test } from '../../exact-tap.js';
 import {
   batch,
-  chunksOf,
   CONFIGURATION,
+  chunksOf,
   entry,
   hard,
   meta,
-  writeRequest,
   put,
   readAll,
   run,
   show,
   state,
   text,
+  writeRequest,
 } from './helpers.js';
 
 /** One data directory: opened, closed and opened again within a test. */

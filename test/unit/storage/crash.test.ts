@@ -1,8 +1,8 @@
 import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
-import t, { type Test } from '../../exact-tap.js';
-import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
 import { decodePosition } from '../../../storage/position.js';
+import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimDisk } from '../../sim/disk.js';
 import {

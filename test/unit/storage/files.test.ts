@@ -3,10 +3,10 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { NEEDS_LINUX } from '../../linux.js';
 import { packageRoot } from '../../../src/shared/package.js';
 import { getNextPath, replaceFile, replaceFileSync } from '../../../storage/files.js';
 import t from '../../exact-tap.js';
+import { NEEDS_LINUX } from '../../linux.js';
 
 const root = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'quorate-files-')));
 t.teardown(() => fs.rmSync(root, { recursive: true }));

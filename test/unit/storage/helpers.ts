@@ -1,13 +1,13 @@
-import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
-import { logIndex, type LogIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
 import type { WriteRequest } from '../../../raft/effects.js';
+import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
+import { type LogIndex, logIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
 import type { Random } from '../../../src/shared/random.js';
 import type { EngineOptions } from '../../../storage/recover.js';
 import type {
-  StorageBatch,
   SnapshotReader,
   StateChange,
   Storage,
+  StorageBatch,
 } from '../../../storage/storage.js';
 
 /** Shared builders and helpers for storage tests. */

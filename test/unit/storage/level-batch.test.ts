@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import t from '../../exact-tap.js';
 import { createBatches } from '../../../storage/level-batch.js';
+import t from '../../exact-tap.js';
 
 t.test(
   'batches copy what they get, also side by side and beyond their reused memory',

@@ -1,3 +1,6 @@
+import { spawn, spawnSync } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import {
   cpSync,
   existsSync,
@@ -12,14 +15,11 @@ import {
 } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { spawn, spawnSync } from 'node:child_process';
-import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
 import { crc32 } from 'node:zlib';
 import { Level } from 'level';
-import t, { type Test } from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
+import t, { type Test } from '../../exact-tap.js';
 import {
   batch,
   chunksOf,
@@ -27,12 +27,12 @@ import {
   hard,
   meta,
   OPTIONS,
-  writeRequest,
   put,
   readAll,
   run,
   seeded,
   show,
+  writeRequest,
 } from './helpers.js';
 import { flip, flipOnce, footerMeaning, makeSpecimen, readEverything } from './rot.js';
 

@@ -9,9 +9,9 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import t, { type Test } from '../../exact-tap.js';
 import { crc32c } from '../../../storage/leveldb/bytes.js';
 import { inspectFiles } from '../../../storage/leveldb-files.js';
+import t, { type Test } from '../../exact-tap.js';
 import { flip, footerMeaning, makeSpecimen } from './rot.js';
 
 t.setTimeout(120_000);

@@ -1,7 +1,7 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { Random } from '../../../src/shared/random.js';
-import type { StorageBatch, Storage } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, writeRequest, put, readAll, show, state } from './helpers.js';
+import type { Storage, StorageBatch } from '../../../storage/storage.js';
+import { batch, entry, hard, meta, put, readAll, show, state, writeRequest } from './helpers.js';
 
 /** The contents of a storage as plain data, for comparison before and after crashes. */
 export interface Picture {

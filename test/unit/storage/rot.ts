@@ -1,3 +1,4 @@
+import { deepStrictEqual } from 'node:assert';
 import {
   closeSync,
   cpSync,
@@ -10,7 +11,6 @@ import {
   writeSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { deepStrictEqual } from 'node:assert';
 import type { Random } from '../../../src/shared/random.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';

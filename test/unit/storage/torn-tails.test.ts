@@ -2,12 +2,12 @@ import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
-import { isLinux } from '../../../system/platform.js';
 import { serverId } from '../../../raft/ids.js';
 import { logKey } from '../../../storage/keys.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { parseBatch, readLog } from '../../../storage/leveldb/log.js';
 import { readLastWrite } from '../../../storage/torn-tails.js';
+import { isLinux } from '../../../system/platform.js';
 import t, { type Test } from '../../exact-tap.js';
 import { batch, CONFIGURATION, entry, hard, OPTIONS, run, seeded } from './helpers.js';
 

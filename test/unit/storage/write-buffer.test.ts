@@ -1,10 +1,10 @@
 import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { writeBufferBytes } from '../../../storage/write-buffer.js';
+import t, { type Test } from '../../exact-tap.js';
 import { batch, entry, OPTIONS } from './helpers.js';
 
 t.setTimeout(120_000);

@@ -2,19 +2,20 @@
  * The path from a batch to bytes: validation, the head record, the sealer's buffer, and device
  * failures.
  */
-import t from '../../exact-tap.js';
+
 import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
-import { type Head, serializeHead, encodeHead, decodeHead } from '../../../storage/head.js';
-import { planWrite } from '../../../storage/plan.js';
+import { decodeHead, encodeHead, type Head, serializeHead } from '../../../storage/head.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
+import { planWrite } from '../../../storage/plan.js';
 import { PositionFile } from '../../../storage/position-file.js';
 import {
-  RecordEncoder,
-  encodeRecord,
-  decodeRecord,
   decodeLogRecord,
+  decodeRecord,
+  encodeRecord,
+  RecordEncoder,
 } from '../../../storage/record.js';
+import t from '../../exact-tap.js';
 import { batch, entry, hard, meta, OPTIONS, run } from './helpers.js';
 
 const noRecord = (): never => {

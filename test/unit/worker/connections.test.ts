@@ -1,15 +1,15 @@
-import t from '../../exact-tap.js';
 import type {
   FromWorker,
   LeaderInfo,
   SocketEvents,
 } from '../../../src/protocol/worker-messages.js';
 import {
-  ManagerConnections,
   type ConnectionEvent,
+  ManagerConnections,
 } from '../../../src/worker/connection/manager-connections.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
-import { seededRandom } from '../../seeded-random.js';
+import { seededRandom } from '../../support/seeded-random.js';
 
 const A = 'http://a:1';
 const B = 'http://b:1';

@@ -1,10 +1,10 @@
 import { type } from 'arktype';
-import t from '../../exact-tap.js';
 import * as v from 'valibot';
 import { z } from 'zod';
 import { InvalidInputError } from '../../../src/protocol/handlers.js';
 import { errorToOutcome, PostponeError } from '../../../src/worker/executors/errors.js';
 import { describeHandlers, fingerprint } from '../../../src/worker/executors/handler/describe.js';
+import t from '../../exact-tap.js';
 
 t.test('schemas that accept different inputs have different fingerprints', async (t) => {
   const schemas = [

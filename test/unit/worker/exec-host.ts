@@ -1,9 +1,9 @@
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 /**
  * A stand-in for a worker process. Runs each argument after the first as a shell script, prints

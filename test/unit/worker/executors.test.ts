@@ -1,24 +1,24 @@
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { HandlerContext, Handlers } from '../../../src/protocol/handlers.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { type Logger, silentLogger } from '../../../src/shared/logger.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { StoppedError } from '../../../src/worker/executors/errors.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
-import type { HandlerContext, Handlers } from '../../../src/protocol/handlers.js';
-import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
-import { StoppedError } from '../../../src/worker/executors/errors.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
+import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
 import {
   AttemptOutput,
   MAX_SEGMENTS,
   OUTPUT_BYTES,
   OutputRing,
 } from '../../../src/worker/executors/output.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Assignment {
   return {

@@ -1,8 +1,8 @@
 import { Managers } from '../../../src/client/managers.js';
-import type { Clock, Timer } from '../../../src/shared/clock.js';
 import type { Transport } from '../../../src/protocol/transport.js';
+import type { Clock, Timer } from '../../../src/shared/clock.js';
 import type { Random } from '../../../src/shared/random.js';
-import type { HeartbeatConfig, ConnectionPort } from '../../../src/worker/connection/port.js';
+import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.js';
 
 /**
  * A worker's connection to a fake cluster that supports only calls. It looks the leader up, and

@@ -1,17 +1,17 @@
-import type { Test } from '../../exact-tap.js';
-import type { Logger } from '../../../src/shared/logger.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import type { Logger } from '../../../src/shared/logger.js';
 import {
   defineHandlers,
   type HandlerContext,
   Worker,
   type WorkerOptions,
 } from '../../../src/worker/index.js';
-import { FakeCluster } from '../client/fake-cluster.js';
+import type { Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
-import { seededRandom } from '../../seeded-random.js';
+import { seededRandom } from '../../support/seeded-random.js';
+import { FakeCluster } from '../client/fake-cluster.js';
 import { createFakeConnection } from './fake-connection.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
 
 /** One attempt of handler `h`, as a manager gives it to a worker. */
 export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => ({

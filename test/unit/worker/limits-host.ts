@@ -4,12 +4,12 @@
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { CgroupLimits } from '../../../src/worker/executors/exec/limits.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 const [memory, cpu] = process.argv
   .slice(2)

@@ -11,21 +11,21 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import t from '../../exact-tap.js';
-import { slow } from '../../slow.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
+import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
+import { CgroupLimits } from '../../../src/worker/executors/exec/limits.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import {
-  readEffectiveLimit,
   findOwnCgroup,
   parseCgroupPath,
+  readEffectiveLimit,
 } from '../../../src/worker/resources/cgroups.js';
-import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { CgroupLimits } from '../../../src/worker/executors/exec/limits.js';
-import { packageRoot } from '../../package-root.js';
-import { waitUntil, folder, isRunning } from './programs.js';
+import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
+import { packageRoot } from '../../support/package-root.js';
+import { folder, isRunning, waitUntil } from './programs.js';
 
 t.test('the worker finds its own control group', async (t) => {
   const mounts = (...lines: string[]) =>

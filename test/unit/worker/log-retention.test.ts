@@ -1,6 +1,6 @@
-import t from '../../exact-tap.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { LogStore } from '../../../src/worker/task/log-store.js';
+import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.test('a log is kept for its retention time, even if the wall clock jumps', async (t) => {

@@ -2,13 +2,13 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { Writable } from 'node:stream';
-import t, { type Test } from '../../exact-tap.js';
 import { splitByTime } from '../../../src/client/output.js';
 import { MAX_TIME_MARKS } from '../../../src/model/output-times.js';
 import { type Logger, silentLogger } from '../../../src/shared/logger.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
 import { OutputPrinter } from '../../../src/worker/task/output-printer.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';
 import { folder } from './programs.js';

@@ -1,8 +1,8 @@
 /** Prints the MiB that `TaskLogs` holds after several kinds of attempts. Needs --expose-gc. */
 import { AsyncLocalStorage } from 'node:async_hooks';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
 
 const context = new AsyncLocalStorage();

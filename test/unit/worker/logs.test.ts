@@ -1,15 +1,15 @@
 /** The output of attempts: in memory, on disk, and when it is read. */
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { splitByStream } from '../../../src/client/output.js';
 import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
-import { folder } from './programs.js';
 import { assignment } from './helpers.js';
+import { folder } from './programs.js';
 
 const HOUR = 3_600_000;
 

@@ -13,7 +13,7 @@ import { NO_ATTEMPT_RESOURCES } from '../../../src/worker/resources/attempt-reso
 import { temporary, waitFor } from '../../e2e/cluster.js';
 import type { Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
-import { PYTHON } from '../../python.js';
+import { PYTHON } from '../../support/python.js';
 import { assignment } from './helpers.js';
 
 /** `evaluate` runs its input as the body of a handler. */

@@ -6,8 +6,8 @@ import { isAlive, waitFor } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { settle } from '../../manual-clock.js';
-import { NEEDS_PYTHON } from '../../python.js';
 import { slow } from '../../slow.js';
+import { NEEDS_PYTHON } from '../../support/python.js';
 import { handler, started } from './helpers.js';
 import { open, TASKS } from './process-pool.js';
 

@@ -1,11 +1,11 @@
 import { spawn } from 'node:child_process';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { containing } from '../../pattern.js';
-import t, { type Test } from '../../exact-tap.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
-import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { folder, launcher, processes, uniqueSleep, waitUntil, written } from './programs.js';
 
 /**
  * An attempt includes every process that its program starts. Uses real processes, with each kind of

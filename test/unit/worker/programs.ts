@@ -1,16 +1,16 @@
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { Test } from '../../exact-tap.js';
 import type { ProgramOptions } from '../../../src/model/model.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
-import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
+import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
+import type { Test } from '../../exact-tap.js';
 
 /** Helpers for tests that run real programs. */
 

@@ -5,9 +5,9 @@ import { WorkerOutput } from '../../../src/worker/executors/handler/processes/wo
 import { isAlive, temporary, waitFor } from '../../e2e/cluster.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { packageRoot } from '../../package-root.js';
 import { containing } from '../../pattern.js';
-import { NEEDS_PYTHON, PYTHON } from '../../python.js';
+import { packageRoot } from '../../support/package-root.js';
+import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { open, TASKS } from './process-pool.js';
 
 t.setTimeout(0);

@@ -1,11 +1,11 @@
 import { spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { NEEDS_LINUX } from '../../linux.js';
-import t from '../../exact-tap.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { ProcessReaper } from '../../../src/worker/executors/exec/reaper.js';
-import { waitUntil, folder, isRunning } from './programs.js';
+import t from '../../exact-tap.js';
+import { NEEDS_LINUX } from '../../linux.js';
+import { folder, isRunning, waitUntil } from './programs.js';
 
 /** The reaper process, which stops the programs of a killed worker. */
 t.setTimeout(300_000);

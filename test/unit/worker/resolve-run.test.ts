@@ -1,5 +1,5 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
-import t from '../../exact-tap.js';
+
 import type { RunConfig } from '../../../src/model/service.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
@@ -9,6 +9,7 @@ import {
   recoverSecrets,
   resolveRun,
 } from '../../../src/worker/resources/resolve-run.js';
+import t from '../../exact-tap.js';
 
 const secretValues = { 'shop:A': "${secrets.b.c}${files.dir}$&'😀", 'shop:b.c': 'b'.repeat(1000) };
 function resolve(env: Record<string, string>, config: RunConfig = {}) {

@@ -2,26 +2,26 @@
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
-import { containing } from '../../pattern.js';
-import t from '../../exact-tap.js';
+import type { EncodedPayload } from '../../../src/model/payload.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import type { Logger } from '../../../src/shared/logger.js';
-import { Devices } from '../../../src/worker/resources/devices.js';
+import { encodeValue } from '../../../src/shared/payload.js';
+import { createOutcome } from '../../../src/worker/executors/executor.js';
+import { SecretMask } from '../../../src/worker/executors/mask.js';
 import { toEnvironment } from '../../../src/worker/resources/attempt-resources.js';
+import { Devices } from '../../../src/worker/resources/devices.js';
 import {
   findGpus,
   parseGpuList,
   resolveGpuIds,
   toGpuVariables,
 } from '../../../src/worker/resources/gpus.js';
-import { SecretMask } from '../../../src/worker/executors/mask.js';
 import { Secrets } from '../../../src/worker/resources/secrets.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
-import { folder } from './programs.js';
+import { containing } from '../../pattern.js';
 import { handler, started } from './helpers.js';
-import { createOutcome } from '../../../src/worker/executors/executor.js';
-import type { EncodedPayload } from '../../../src/model/payload.js';
-import { encodeValue } from '../../../src/shared/payload.js';
+import { folder } from './programs.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 

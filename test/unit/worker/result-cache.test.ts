@@ -1,5 +1,5 @@
-import t from '../../exact-tap.js';
 import { ResultCache } from '../../../src/worker/task/result-cache.js';
+import t from '../../exact-tap.js';
 
 t.test('a page is fetched once, until it is evicted or the cache is cleared', async (t) => {
   const cache = new ResultCache();

@@ -1,6 +1,6 @@
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import { chooseExecUser } from '../../../src/worker/executors/exec/exec-user.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';

@@ -1,13 +1,13 @@
 /** Steps in a handler's thread, against real managers. test/unit/sdk/steps.test.ts has the rules. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { QuorateClient } from '../../../src/client/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
 import type { Handler } from '../../../src/index.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { StoppedError, Worker } from '../../../src/worker/index.js';
-import { isQuick } from '../../slow.js';
 import { waitFor } from '../../e2e/cluster.js';
+import t from '../../exact-tap.js';
+import { isQuick } from '../../slow.js';
 import { InProcessCluster } from '../manager/in-process.js';
 
 t.setTimeout(300_000);

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers';
 import { ISOLATION_MODES, type Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import t, { type Test } from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
-import { findPython } from '../../python.js';
+import { findPython } from '../../support/python.js';
 import { folder, launcher, waitUntil, written } from './programs.js';
 
 t.setTimeout(0);

@@ -1,12 +1,12 @@
-/** How a worker measures its tasks. The real control groups and engines are in e2e/usage.test.ts. */
+/** How a worker measures its tasks. The real control groups and engines are in e2e/containers/usage.test.ts. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { MetricsPage } from '../../../src/metrics/page.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { measureGroup, type ResourceSample } from '../../../src/worker/resources/cgroups.js';
-import { addTaskMetrics } from '../../../src/worker/task-metrics.js';
 import { TaskMeter } from '../../../src/worker/task/task-meter.js';
+import { addTaskMetrics } from '../../../src/worker/task-metrics.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';
 import { folder } from './programs.js';

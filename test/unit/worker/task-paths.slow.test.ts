@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { chmodSync, closeSync, mkdirSync, openSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
-import t, { type Test } from '../../exact-tap.js';
 import { ISOLATION_MODES, type Isolation } from '../../../src/worker/executors/exec/launcher.js';
+import t, { type Test } from '../../exact-tap.js';
 import { folder } from './programs.js';
 import type { HostedRun } from './run-host.js';
 

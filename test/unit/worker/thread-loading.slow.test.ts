@@ -2,8 +2,8 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import t, { type Test } from '../../exact-tap.js';
 import { waitFor } from '../../e2e/cluster.js';
+import t, { type Test } from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { handler, setUp } from './helpers.js';
 

@@ -1,18 +1,19 @@
 /** Handlers in threads have the same interface, and are isolated from each other. */
-import t, { type Test } from '../../exact-tap.js';
-import { systemClock } from '../../../src/shared/clock.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index.js';
-import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
-import { Worker } from '../../../src/worker/worker.js';
-import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.js';
-import { settle } from '../../manual-clock.js';
-import { assignment, handler } from './helpers.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
+
 import { formatErrorChain } from '../../../src/model/error-text.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
 import { decodeValue, encodeValue } from '../../../src/shared/payload.js';
+import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index.js';
+import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.js';
+import { Worker } from '../../../src/worker/worker.js';
+import t, { type Test } from '../../exact-tap.js';
+import { settle } from '../../manual-clock.js';
+import { assignment, handler } from './helpers.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 

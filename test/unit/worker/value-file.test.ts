@@ -1,13 +1,13 @@
 /** The value that a program writes to a file, and the variables that later tasks get from values. */
 import { closeSync, openSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import t from '../../exact-tap.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
-import { decodeValue } from '../../../src/shared/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { decodeValue } from '../../../src/shared/payload.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { writeResults } from '../../../src/worker/executors/results.js';
 import { NO_VALUE, readValueFile, VALUE_FILE } from '../../../src/worker/executors/value-file.js';
+import t from '../../exact-tap.js';
 import { folder, launcher } from './programs.js';
 
 t.setTimeout(300_000);

@@ -1,10 +1,10 @@
-import t from '../../exact-tap.js';
-import { failure as failed } from '../../../src/worker/executors/executor.js';
-import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
-import { type ExecutionOutcome, type Executor, Worker } from '../../../src/worker/index.js';
 import { problem } from '../../../src/protocol/errors.js';
-import { refusal } from '../client/fake-cluster.js';
+import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
+import { failure as failed } from '../../../src/worker/executors/executor.js';
+import { type ExecutionOutcome, type Executor, Worker } from '../../../src/worker/index.js';
+import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
+import { refusal } from '../client/fake-cluster.js';
 import { assignment, handler, setUp, started } from './helpers.js';
 
 t.test(

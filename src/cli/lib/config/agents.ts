@@ -16,9 +16,9 @@ import {
 import { QuorateError } from '../../../protocol/errors.js';
 import { parseToken } from '../../../protocol/token.js';
 import { sleep, systemClock } from '../../../shared/clock.js';
-import { configDirectory } from '../contexts.js';
-import { UsageError } from '../exit.js';
-import { printStderr } from '../output.js';
+import { configDirectory } from '../../../terminal/contexts.js';
+import { UsageError } from '../../../terminal/exit.js';
+import { printStderr } from '../../../terminal/output.js';
 
 /** How long a new process of `quorate agent` may take to register itself. */
 const REGISTRATION_MS = 1000;

@@ -1,11 +1,11 @@
 import { devNull } from 'node:os';
 import { type Command, InvalidArgumentError, Option } from 'commander';
-import { collect } from '../command.js';
-import { invalidConfig } from '../exit.js';
-import { type FileSetting, readSettings } from './file.js';
-import { runService, type ShutdownReason } from '../lifetime.js';
-import type { LogLevel } from '../../../shared/logger.js';
 import type { NamedFlags } from '../../../protocol/flag-names.js';
+import type { LogLevel } from '../../../shared/logger.js';
+import { invalidConfig } from '../../../terminal/exit.js';
+import { collect } from '../command.js';
+import { runService, type ShutdownReason } from '../lifetime.js';
+import { type FileSetting, readSettings } from './file.js';
 
 /** The settings of managers and workers. Their variables and file keys derive from the flags. */
 

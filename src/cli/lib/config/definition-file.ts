@@ -3,7 +3,8 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
-import { UsageError } from '../exit.js';
+import { UsageError } from '../../../terminal/exit.js';
+import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
 import { parseEnvFile } from './env-file.js';
 import {
   escapeDeferred,
@@ -12,7 +13,6 @@ import {
   findVariable,
   toFieldType,
 } from './variables.js';
-import { isMap, isScalar, YamlFile } from './yaml.js';
 
 type Fields = Readonly<Record<string, unknown>>;
 

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { devNull } from 'node:os';
-import type { Node } from './yaml.js';
-import { invalidConfig } from '../exit.js';
 import { didYouMean } from '../../../protocol/nearest.js';
+import { invalidConfig } from '../../../terminal/exit.js';
+import type { Node } from '../../../terminal/yaml.js';
 
 /** The value of a setting in a file. */
 export interface FileSetting {
@@ -23,7 +23,7 @@ export async function readSettings(
   const text = read(path);
   if (text === null || text.trim() === '') return text === null ? null : new Map();
   // The parser is loaded only if there is a file.
-  const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('./yaml.js');
+  const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
   const file = new YamlFile(text, (line, reason) => invalidConfig(`${path}:${line}: ${reason}`));
   const { document } = file;
   const fail = (offset: number | undefined, reason: string): never => {

@@ -1,7 +1,7 @@
 import { isWindows } from '../../../../system/platform.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
 import type { QuorateClient } from '../../../client/index.js';
+import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
+import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { DEMO_DIRECTORY } from './machines.js';
 
 /* What the demo submits. demo.ts decides when. */

@@ -1,6 +1,6 @@
 import type { Outcome, WriteRefusal } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
-import type { TaskLinks, TaskTemplate, FullSpec } from '../../../model/model.js';
+import type { FullSpec, TaskLinks, TaskTemplate } from '../../../model/model.js';
 import { queueOf } from '../../../model/queue.js';
 import { withOptions } from '../../../model/spec.js';
 import { fromTemplate, workflowOf } from '../../../model/workflow.js';

@@ -1,5 +1,5 @@
-import type { TaskId } from '../../../model/ids.js';
 import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/history.js';
+import type { TaskId } from '../../../model/ids.js';
 import { getStateLimit } from '../../../model/settings.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';

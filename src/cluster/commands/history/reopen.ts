@@ -1,6 +1,6 @@
+import type { HistoryEntry } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import type { HistoryEntry } from '../../../model/history.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import { getCause } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';

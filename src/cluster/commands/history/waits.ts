@@ -1,7 +1,3 @@
-import { doBoundedWork } from '../bounded-work.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { Task } from '../../../model/model.js';
-import type { SerializedValue } from '../../../model/payload.js';
 import {
   FOREVER,
   HELD_NOTE,
@@ -9,13 +5,15 @@ import {
   MAX_ENTRY_ERROR_CHARS,
   type WaitKind,
 } from '../../../model/history.js';
+import type { TaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
+import type { SerializedValue } from '../../../model/payload.js';
 import {
   type EntryRecord,
   type HistoryTables,
   type OpenWait,
   signalKey,
 } from '../../../model/stored-history.js';
-import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { getCause } from '../../../model/workflow.js';
 import { changeTask } from '../../state/change-task.js';
 import { findRemains } from '../../state/finished.js';
@@ -27,10 +25,12 @@ import {
   putRow,
   readEntry,
 } from '../../state/history/records.js';
+import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { dequeue } from '../../state/queue.js';
 import { updateRetrying } from '../../state/queues/retrying.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { enqueueUnlessBlocked } from '../../state/unique-keys.js';
+import { doBoundedWork } from '../bounded-work.js';
 import { admitRetry, findClosedLimit } from './retry-limits.js';
 
 type End = Pick<HistoryEntry, 'payload' | 'code' | 'error'>;

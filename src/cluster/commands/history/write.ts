@@ -1,6 +1,5 @@
+import { getOpenPreemption } from '../../../model/attempts.js';
 import type { ReportItem, WriteRefusal } from '../../../model/command.js';
-import type { TaskId } from '../../../model/ids.js';
-import type { AttemptResult, TaskTemplate } from '../../../model/model.js';
 import {
   type CheckpointValue,
   describeWaits,
@@ -13,20 +12,21 @@ import {
   MAX_STEPS,
   type SuspendRequest,
 } from '../../../model/history.js';
+import type { TaskId } from '../../../model/ids.js';
+import type { AttemptResult, TaskTemplate } from '../../../model/model.js';
 import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
 import { hasRule } from '../../../model/versions.js';
-import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
+import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
+import { beginsOnceStep, PREEMPTED, recordSavedWork } from '../preemption.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
 import { countStepTry, isPostponement } from '../tries.js';
 import { submitChildren } from './children.js';
 import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
 import { append, deliver, endWait, isCancelled, openWait } from './waits.js';
-import { getOpenPreemption } from '../../../model/attempts.js';
-import { beginsOnceStep, PREEMPTED, recordSavedWork } from '../preemption.js';
 
 type Write = HistoryWrite<TaskTemplate>;
 

@@ -1,6 +1,6 @@
+import { FOREVER } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import { addTo, addToSum, deleteFrom } from '../../../model/multimap.js';
-import { FOREVER } from '../../../model/history.js';
 import { type HistoryHeader, isStepRetry, type OpenWait } from '../../../model/stored-history.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { formatSeq } from '../../codec/records.js';

@@ -28,11 +28,12 @@
 
 import { groupSeqOf, placeOf, type Task } from '../../../model/model.js';
 import {
-  getGroupLimits,
   type GroupRecord,
+  getGroupLimits,
   type Halt,
   type RateBucket,
 } from '../../../model/queue.js';
+import { rateOpensAt, rateRecoversAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type {
   GroupEntry,
@@ -44,7 +45,6 @@ import type {
   TurnRank,
 } from '../entries.js';
 import { Heap, setHeapIndex } from '../heap.js';
-import { rateOpensAt, rateRecoversAt } from '../../../model/rate.js';
 import { bucketBytes, groupBytes, LANE_BYTES } from '../sizes.js';
 
 export const ranksFirst = (a: TurnRank, b: TurnRank): boolean =>

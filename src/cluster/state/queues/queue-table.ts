@@ -1,30 +1,30 @@
 import type { Outcome } from '../../../model/command.js';
+import { isJob, type TaskKind } from '../../../model/kind.js';
 import type { Resources, TaskState } from '../../../model/model.js';
 import {
   getGroupLimits,
   MAX_QUEUES,
   QUEUE_SETTINGS,
-  schedulingQueueOf,
   type QueueRecord,
   type QueueSettings,
+  schedulingQueueOf,
 } from '../../../model/queue.js';
+import { chargeStart, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { type ClusterVersion, hasRule } from '../../../model/versions.js';
 import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
+import { QUEUE_BYTES } from '../sizes.js';
 import {
   dropGroup,
   joinGroup,
   leaveGroup,
   newcomerTurn,
-  takeTurn,
   setGroupBucket,
   settleGroup,
+  takeTurn,
   touchGroup,
 } from './groups.js';
-import { chargeStart, rateOpensAt } from '../../../model/rate.js';
-import { QUEUE_BYTES } from '../sizes.js';
 import { WaitTimes } from './wait-times.js';
-import { isJob, type TaskKind } from '../../../model/kind.js';
-import { type ClusterVersion, hasRule } from '../../../model/versions.js';
 
 /** The named queues: their lifetime, their counts, and the use of their limits. */
 

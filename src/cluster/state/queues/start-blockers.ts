@@ -1,13 +1,13 @@
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import { getGroupLimits, type PendingReason } from '../../../model/queue.js';
+import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { QueueEntry, TaskEntry } from '../entries.js';
+import { delayReason, dueAt } from '../queue.js';
+import type { ClusterState } from '../state.js';
 import { findGroupLimit, findHalt, groupOpensAt } from './groups.js';
 import { isPaused } from './paused.js';
-import { delayReason, dueAt } from '../queue.js';
-import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
-import type { ClusterState } from '../state.js';
 
 /** Why a pending task may not start on any node. */
 export interface StartBlocker {

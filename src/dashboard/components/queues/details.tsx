@@ -1,14 +1,14 @@
-import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
 import { formatExactDuration } from '../../../model/durations.js';
-import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
-import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
-import { linkTo } from '../../router.js';
-import { capitalize, formatDateTime, count, duration, pluralize } from '../../text.js';
-import { Ago, Section } from '../common.js';
 import { formatOptions } from '../../../model/options/option.js';
 import { QUEUE_ROWS } from '../../../model/options/queue.js';
+import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
+import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
 import { listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
+import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { formatReason } from '../../conditions.js';
+import { linkTo } from '../../router.js';
+import { capitalize, count, duration, formatDateTime, pluralize } from '../../text.js';
+import { Ago, Section } from '../common.js';
 
 const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   clusterPaused: 'No task starts until the cluster is resumed.',

@@ -1,8 +1,9 @@
 import { useRef, useState } from 'preact/hooks';
 import { isFailing } from '../../../model/queue.js';
+import { CONDITIONS, countCondition } from '../../../model/task-condition.js';
 import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
-import { count, duration, capitalize } from '../../text.js';
+import { capitalize, count, duration } from '../../text.js';
 import { QueueActions } from './actions.js';
 import { LimitsDialog } from './limits-dialog.js';
 import {
@@ -13,7 +14,6 @@ import {
   NONE,
   QueueStatus,
 } from './status.js';
-import { CONDITIONS, countCondition } from '../../../model/task-condition.js';
 
 /** The title of each column of numbers, and its cell. */
 const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {

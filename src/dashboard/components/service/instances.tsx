@@ -3,7 +3,7 @@ import type { TaskUsage } from '../../../protocol/schemas/usage.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { Section, State } from '../common.js';
-import { type Column, Table, nodeColumn } from '../table.js';
+import { type Column, nodeColumn, Table } from '../table.js';
 import { usageColumns } from '../usage.js';
 
 function listAddresses({ host, ports, loopbackPorts }: InstanceView): string[] {

@@ -1,10 +1,10 @@
 import type { Explanation } from '../../../protocol/schemas/tasks.js';
 import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
+import { omitState } from '../../conditions.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { ErrorView } from '../error-view.js';
 import { shortName } from './stages.js';
-import { omitState } from '../../conditions.js';
 
 const POLL_MS = 3000;
 

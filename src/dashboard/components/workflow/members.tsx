@@ -1,13 +1,13 @@
 import { useEffect, useState } from 'preact/hooks';
+import { getCondition } from '../../../model/task-condition.js';
 import type { MemberState } from '../../../model/workflow.js';
 import type { WorkflowTask } from '../../../protocol/schemas/workflows.js';
 import { callApi } from '../../api.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration } from '../../text.js';
 import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
-import { type Counts, listCounts } from './stages.js';
 import { type Column, Table } from '../table.js';
-import { getCondition } from '../../../model/task-condition.js';
+import { type Counts, listCounts } from './stages.js';
 
 const PAGE = 25;
 /** Finding the tasks of one state may read all the others, so a longer list is not kept current. */

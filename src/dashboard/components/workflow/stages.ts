@@ -1,8 +1,8 @@
+import { getCondition } from '../../../model/task-condition.js';
 import type { MemberState } from '../../../model/workflow.js';
 import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
 import { linkTo } from '../../router.js';
 import { count } from '../../text.js';
-import { getCondition } from '../../../model/task-condition.js';
 
 export type Counts = { readonly [State in MemberState]?: number };
 

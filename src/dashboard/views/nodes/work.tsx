@@ -1,12 +1,12 @@
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { Ago, ErrorMessage, Section, State, TaskLink, PageLink } from '../../components/common.js';
+import { Ago, ErrorMessage, PageLink, Section, State, TaskLink } from '../../components/common.js';
+import { type Column, Table } from '../../components/table.js';
 import { TaskName } from '../../components/task-name.js';
 import { usageColumns, useUsage } from '../../components/usage.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration, pluralize } from '../../text.js';
-import { type Column, Table } from '../../components/table.js';
 
 const MAX_TASKS = 50;
 

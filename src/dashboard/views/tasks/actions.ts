@@ -1,19 +1,19 @@
-import type { BodyOf } from '../../../protocol/http.js';
-import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
-import { isDelayed, runOf, isWorkflow } from './facts.js';
-import type { Filter } from './filter.js';
 import { hasBegun } from '../../../model/attempts.js';
-import { clusterNow } from '../../text.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
-import { toRights, type Caller } from '../../rights.js';
+import type { PendingReason } from '../../../model/queue.js';
 import {
   isCondition,
   matchesPendingFilter,
   type PendingFilter,
 } from '../../../model/task-condition.js';
-import type { PendingReason } from '../../../model/queue.js';
+import type { BodyOf } from '../../../protocol/http.js';
+import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
+import { callApi } from '../../api.js';
+import { type Caller, toRights } from '../../rights.js';
+import { clusterNow } from '../../text.js';
+import { isDelayed, isWorkflow, runOf } from './facts.js';
+import type { Filter } from './filter.js';
 
 export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cursor'>;
 

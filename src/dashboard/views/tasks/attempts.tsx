@@ -1,10 +1,9 @@
-import { groupRuns, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
+import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, PageLink } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import type { Bar, TimeRow } from '../../components/time-chart.js';
 import { preciseDuration } from '../../text.js';
-import { isFailure } from '../../../model/attempts.js';
 
 type Run = TaskView['attempts'][number];
 

@@ -3,7 +3,7 @@ import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { Dialog } from '../../components/form.js';
 import { count, pluralize } from '../../text.js';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
-import { type BulkOptions, type Plan, planAction, type Progress } from './bulk.js';
+import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
 
 type Phase =

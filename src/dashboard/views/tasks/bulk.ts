@@ -1,9 +1,9 @@
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callWithRetries, isTransient } from '../../api.js';
+import type { Caller } from '../../rights.js';
 import { type BulkRequest, canApply, narrow, runNow, type TaskAction } from './actions.js';
 import { type Filter, toApiQuery } from './filter.js';
 import { scanTasks } from './search.js';
-import type { Caller } from '../../rights.js';
 
 export interface BulkOptions {
   readonly action: TaskAction;

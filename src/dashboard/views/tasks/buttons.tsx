@@ -3,10 +3,10 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
 import { useAction, useLoader } from '../../hooks.js';
-import { pluralize } from '../../text.js';
-import { CANCEL, cancelTask, RETRY, RUN_NOW, runNow, describeDenial } from './actions.js';
-import { SubmitButton } from './submit-dialog.js';
 import type { Caller } from '../../rights.js';
+import { pluralize } from '../../text.js';
+import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
+import { SubmitButton } from './submit-dialog.js';
 
 const POLL_MS = 10_000;
 

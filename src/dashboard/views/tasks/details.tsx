@@ -1,4 +1,6 @@
 import type { ComponentChildren } from 'preact';
+import { formatOtherOptions } from '../../../model/options/task.js';
+import { formatPreemptor } from '../../../model/preemption.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
@@ -6,8 +8,6 @@ import { linkTo } from '../../router.js';
 import { capitalize, count, duration, formatDateTime, memory, pluralize } from '../../text.js';
 import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
-import { formatOtherOptions } from '../../../model/options/task.js';
-import { formatPreemptor } from '../../../model/preemption.js';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
 

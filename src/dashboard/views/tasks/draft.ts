@@ -6,10 +6,10 @@ import type { Run } from '../../../model/model.js';
 import { lacking, type Rows } from '../../../model/options/option.js';
 import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
+import { formatWords, parseWords } from '../../../protocol/run-text.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { ApiError } from '../../api.js';
 import { toNumberOrText } from '../../components/form.js';
-import { formatWords, parseWords } from '../../../protocol/run-text.js';
 
 export const EMPTY_DRAFT = {
   type: 'handler',

@@ -1,8 +1,8 @@
+import { isFailure } from '../../../model/attempts.js';
 import type { Run, WorkflowRun } from '../../../model/model.js';
+import { REASON_NAMES } from '../../../model/task-condition.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { capitalize, clusterNow, duration } from '../../text.js';
-import { isFailure } from '../../../model/attempts.js';
-import { REASON_NAMES } from '../../../model/task-condition.js';
 
 export const runOf = ({ run }: { readonly run: unknown }) => run as Run | WorkflowRun;
 

@@ -1,12 +1,12 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
-import { Choice, Field, Form } from '../../components/form.js';
-import { linkTo, navigate } from '../../router.js';
-import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
-import { capitalize, count } from '../../text.js';
-import type { CountTasks } from './total.js';
 import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
+import { Choice, Field, Form } from '../../components/form.js';
 import { formatReason, toListFilter, toPendingFilter } from '../../conditions.js';
+import { linkTo, navigate } from '../../router.js';
+import { capitalize, count } from '../../text.js';
+import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from './filter.js';
+import type { CountTasks } from './total.js';
 
 /** The title of each value of `pendingReason`: a condition, followed by its reasons. */
 const PENDING_TITLES: Record<string, string> = Object.fromEntries(

@@ -1,11 +1,11 @@
+import { parseDurationMs } from '../../../model/durations.js';
 import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
-import { parseDurationMs } from '../../../model/durations.js';
+import { KIND_FILTERS } from '../../../model/kind.js';
+import { CONDITIONS, isCondition, PENDING_FILTERS } from '../../../model/task-condition.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';
-import { KIND_FILTERS } from '../../../model/kind.js';
-import { CONDITIONS, isCondition, PENDING_FILTERS } from '../../../model/task-condition.js';
 
 /** The filters in the address, with their titles. All but `schedule` are named as in the API. */
 export const FILTER_TITLES = {

@@ -1,10 +1,10 @@
 import { useState } from 'preact/hooks';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import type { Caller } from '../../rights.js';
 import { count } from '../../text.js';
 import { CANCEL, canApply, narrow, RETRY, RUN_NOW, type TaskAction } from './actions.js';
 import { BulkDialog } from './bulk-dialog.js';
 import type { Filter } from './filter.js';
-import type { Caller } from '../../rights.js';
 
 /** The ids of the selected rows, or `all` for every task that matches the filter. */
 export type Selection = ReadonlySet<string> | 'all';

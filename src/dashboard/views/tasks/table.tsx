@@ -1,17 +1,17 @@
 import { useMemo, useRef } from 'preact/hooks';
 import { attemptLimit, getShownAttempt } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
+import { getCondition } from '../../../model/task-condition.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, State } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
 import { useAction } from '../../hooks.js';
+import { type Caller, can } from '../../rights.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, formatDateTime, preciseDuration } from '../../text.js';
 import { canApply, RUN_NOW, runNow } from './actions.js';
 import { describeWait, dueAt, errorOf, isDelayed, isWorkflow } from './facts.js';
 import type { SelectionProps } from './selection.js';
-import { can, type Caller } from '../../rights.js';
-import { getCondition } from '../../../model/task-condition.js';
 
 export function TaskTable({
   tasks,

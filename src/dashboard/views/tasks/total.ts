@@ -1,9 +1,9 @@
+import { type Condition, countCondition, isCondition } from '../../../model/task-condition.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
 import { callApi } from '../../api.js';
+import { countConditions } from '../../conditions.js';
 import { useLoader } from '../../hooks.js';
 import type { Filter } from './filter.js';
-import { type Condition, countCondition, isCondition } from '../../../model/task-condition.js';
-import { countConditions } from '../../conditions.js';
 
 const POLL_MS = 3000;
 

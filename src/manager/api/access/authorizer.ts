@@ -1,21 +1,21 @@
 import type { Socket } from 'node:net';
+import { clusterDigest } from '../../../client/fetch-ca.js';
 import type { Role, Token } from '../../../model/access.js';
-import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
-import { PROXY_HINT, TOKEN_HINT, QuorateError } from '../../../protocol/errors.js';
+import type { NodeId } from '../../../model/ids.js';
+import { allows, type RequiredRole } from '../../../model/permissions.js';
+import { PROXY_HINT, QuorateError, TOKEN_HINT } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { routes } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
+import { atNextPeriod, type Clock, type Timer } from '../../../shared/clock.js';
 import type { Keyring } from '../../keys/keyring.js';
-import { hasJoined } from '../../members/address-book.js';
 import { parseLogin } from '../../keys/login.js';
-import { clusterDigest } from '../../../client/fetch-ca.js';
 import { hasSecret } from '../../keys/token.js';
+import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { CertificateVerifier } from './client-certificate.js';
-import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
-import type { NodeId } from '../../../model/ids.js';
-import { allows, type RequiredRole } from '../../../model/permissions.js';
 import { authenticateNode } from './node-token.js';
+import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;

@@ -1,14 +1,14 @@
-import type { WorkerCredential } from '../../../model/access.js';
 import {
   type ClaimRejection,
   checkClaim,
   findOwningAgent,
 } from '../../../cluster/commands/node-owners.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { nodeId as toNodeId, parseWorkerId } from '../../../model/ids.js';
+import type { WorkerCredential } from '../../../model/access.js';
+import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
 import { hasRule } from '../../../model/versions.js';
-import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './client-certificate.js';
 import type { Caller } from './roles.js';

@@ -1,9 +1,9 @@
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';
 import { HIDDEN } from '../../../model/access.js';
+import { findDenial, type RequiredRole, type Rights } from '../../../model/permissions.js';
+import { inScope } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { inScope } from '../../../model/scope.js';
-import { type Rights, findDenial, type RequiredRole } from '../../../model/permissions.js';
 
 export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */

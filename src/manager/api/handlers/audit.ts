@@ -1,28 +1,28 @@
 import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
+import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 import {
   type EventLogFilter,
+  findEventPack,
   matchesEvent,
   packMayMatch,
-  findEventPack,
 } from '../../../cluster/queries/events.js';
-import { type Event, isBefore, type EventPosition, getEventType } from '../../../model/event.js';
-import { EVENT_TYPES, type EventType } from '../../../model/event-types.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { toWallTime, toClusterTime } from '../../../model/dates.js';
-import type { AuditEvent } from '../../../protocol/schemas/events.js';
+import { HIDDEN } from '../../../model/access.js';
+import { toClusterTime, toWallTime } from '../../../model/dates.js';
+import { type Event, type EventPosition, getEventType, isBefore } from '../../../model/event.js';
+import { EVENT_TYPES, type EventType } from '../../../model/event-types.js';
+import type { Preemptor } from '../../../model/preemption.js';
+import { inScope } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
+import type { AuditEvent } from '../../../protocol/schemas/events.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, DEFAULT_PAGE_SIZE } from './reads.js';
-import { HIDDEN } from '../../../model/access.js';
-import { inScope } from '../../../model/scope.js';
-import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
-import type { Preemptor } from '../../../model/preemption.js';
+import { DEFAULT_PAGE_SIZE, untilConsistent } from './reads.js';
 
 /**
  * The work limit of a page, so that a filter with few matches gives short pages instead of slow

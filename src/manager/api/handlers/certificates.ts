@@ -1,31 +1,31 @@
 import { X509Certificate } from 'node:crypto';
 import { computeFingerprint } from '../../../client/fetch-ca.js';
+import { checkClaim } from '../../../cluster/commands/node-owners.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import type { Command } from '../../../model/command.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
-import { checkClaim } from '../../../cluster/commands/node-owners.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { CertificateBody } from '../../../protocol/schemas/access.js';
-import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import {
+  createCa,
   issueCertificate,
   keyFingerprint,
   parsePublicKey,
-  createCa,
 } from '../../keys/certificates.js';
-import { isPublicKey } from '../../keys/recovery-key.js';
 import { buildChain } from '../../keys/keyring.js';
+import { isPublicKey } from '../../keys/recovery-key.js';
 import { deriveJoinKey } from '../../keys/token.js';
 import { parseAddressBook } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
-import { implement } from '../api.js';
 import { getTrustedCas } from '../access/client-certificate.js';
-import { type Caller, permissionDenied } from '../access/roles.js';
 import { ownershipError } from '../access/node-owners.js';
+import { toNodeKey } from '../access/node-token.js';
+import { type Caller, permissionDenied } from '../access/roles.js';
+import { implement } from '../api.js';
 import { listOldCaUsers } from './ca-users.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { toNodeKey } from '../access/node-token.js';
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
 const MAX_WAITING = 100;

@@ -1,5 +1,5 @@
-import { type ClusterRef, compareClusters } from '../../../protocol/timeline.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { type ClusterRef, compareClusters } from '../../../protocol/timeline.js';
 import { verifyTimeline } from '../../keys/timeline-proof.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import type { HandlersOptions } from './options.js';

@@ -1,15 +1,19 @@
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
+import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import { QuorateError, fieldError } from '../../../protocol/errors.js';
-import type { Verification } from '../../../protocol/schemas/managers.js';
+import { inScope, type Scope } from '../../../model/scope.js';
+import { getStateLimit } from '../../../model/settings.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
   ClusterVersionView,
   ClusterView,
   SettingsView,
 } from '../../../protocol/schemas/cluster.js';
+import type { Verification } from '../../../protocol/schemas/managers.js';
+import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { implement } from '../api.js';
@@ -17,10 +21,6 @@ import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
-import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
-import { getStateLimit } from '../../../model/settings.js';
-import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
-import { inScope, type Scope } from '../../../model/scope.js';
 
 export function clusterHandlers(options: HandlersOptions) {
   const { replica } = options;

@@ -1,5 +1,5 @@
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import { compareTimelines, formatTimeline, parseTimeline } from '../../../protocol/timeline.js';
-import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
 /** A cursor is `TIMELINE:POSITION`, because a position has a meaning only in its timeline. */

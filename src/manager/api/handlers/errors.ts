@@ -1,8 +1,8 @@
-import type { TaskId } from '../../../model/ids.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import type { GatedOption } from '../../../cluster/commands/versions.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import type { TaskId } from '../../../model/ids.js';
 import { type ClusterVersion, hasRule, RULES } from '../../../model/versions.js';
+import { QuorateError } from '../../../protocol/errors.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(

@@ -1,13 +1,13 @@
 import { type EventLogFilter, EventTail, positionSince } from '../../../cluster/queries/events.js';
-import { type Event, isBefore, type EventPosition } from '../../../model/event.js';
 import { toClusterTime } from '../../../model/dates.js';
-import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
+import { type Event, type EventPosition, isBefore } from '../../../model/event.js';
 import { CompactedError } from '../../../protocol/errors.js';
+import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
-import { toEventView, toEventFilter, mayRead, formatPosition, parsePosition } from './audit.js';
+import { formatPosition, mayRead, parsePosition, toEventFilter, toEventView } from './audit.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 

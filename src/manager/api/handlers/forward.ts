@@ -1,19 +1,19 @@
-import { QuorateError, fromProblem } from '../../../protocol/errors.js';
-import type { ResponseOf, RequestInput } from '../../../protocol/http.js';
+import { unreachable } from '../../../client/response.js';
+import { fromProblem, QuorateError } from '../../../protocol/errors.js';
+import type { RequestInput, ResponseOf } from '../../../protocol/http.js';
 import { isWrite, type JsonRoute } from '../../../protocol/routes.js';
 import { stoppingError } from '../../replica/errors.js';
-import type { CallContext } from '../api.js';
-import type { HandlersOptions } from './options.js';
-import { requireDuration } from './task-options.js';
 import {
-  MAX_TEXT_DEPTH,
   countCharacters,
+  MAX_TEXT_DEPTH,
   measureJson,
   NOT_A_NUMBER,
   TOO_DEEP,
   tooDeep,
 } from '../../shared/json-size.js';
-import { unreachable } from '../../../client/response.js';
+import type { CallContext } from '../api.js';
+import type { HandlersOptions } from './options.js';
+import { requireDuration } from './task-options.js';
 
 /** A leader that has handed over has at least this long to finish its responses. */
 const CHECK_LEADER_MS = 250;

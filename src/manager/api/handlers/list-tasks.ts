@@ -1,45 +1,45 @@
 import type { Storage } from '../../../../storage/storage.js';
 import {
-  UNFINISHED_RANGE,
   decodeTaskIds,
   groupStart,
   holdsTask,
-  parsePackKey,
   packKey,
+  parsePackKey,
+  UNFINISHED_RANGE,
 } from '../../../cluster/codec/records.js';
-import { payloadsOf } from '../../../cluster/state/payloads.js';
-import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
-import type { TaskId } from '../../../model/ids.js';
-import {
-  TASKS_PER_UNFINISHED_PACK,
-  FINISHED,
-  type Task,
-  type FullTask,
-} from '../../../model/model.js';
-import type { PayloadReader } from '../../../model/payload.js';
 import {
   compactJson,
   containsText,
   filterHashes,
+  getTaskTime,
+  listFromIndex,
   matches,
   packMayMatch,
-  listFromIndex,
   type TaskQuery,
-  getTaskTime,
 } from '../../../cluster/queries/pages.js';
 import { findRetryCause, type RetryCause } from '../../../cluster/queries/retrying.js';
-import type { ClusterTime } from '../../../model/time.js';
-import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import { failureView, type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
+import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
+import { payloadsOf } from '../../../cluster/state/payloads.js';
+import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
+import type { TextReader } from '../../../cluster/state/texts.js';
+import { listStoredWords } from '../../../model/error-text.js';
+import type { TaskId } from '../../../model/ids.js';
+import {
+  FINISHED,
+  type FullTask,
+  TASKS_PER_UNFINISHED_PACK,
+  type Task,
+} from '../../../model/model.js';
+import type { PayloadReader } from '../../../model/payload.js';
+import { inScope } from '../../../model/scope.js';
+import type { ClusterTime } from '../../../model/time.js';
 import type { Clock } from '../../../shared/clock.js';
+import { payloadContains } from '../../../shared/payload.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import { invalidCursor } from './cursors.js';
 import { getFingerprint, isRootFailure, withRetryCause } from './failures/fingerprint.js';
-import { listStoredWords } from '../../../model/error-text.js';
-import { inScope } from '../../../model/scope.js';
-import { payloadContains } from '../../../shared/payload.js';
-import type { TextReader } from '../../../cluster/state/texts.js';
 
 export interface TaskPage<View = TaskSnapshot> {
   readonly tasks: View[];

@@ -1,25 +1,25 @@
 import { decodeOutput, type EncodedOutput, skipOutput } from '../../../client/output.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { toWallTime } from '../../../model/dates.js';
-import { decodeTimes, findSince } from '../../../model/output-times.js';
 import { taskId } from '../../../model/ids.js';
 import {
   type Attempt,
   type AttemptLog,
-  type OutputTail,
   FINISHED,
+  type OutputTail,
   type Task,
 } from '../../../model/model.js';
+import { decodeTimes, findSince } from '../../../model/output-times.js';
+import { canSee } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { LogResponse, LogPage, LogOffset } from '../../../protocol/schemas/logs.js';
+import type { LogOffset, LogPage, LogResponse } from '../../../protocol/schemas/logs.js';
 import { hasJoined } from '../../members/address-book.js';
 import { stoppingError } from '../../replica/errors.js';
 import { type CallContext, implement } from '../api.js';
 import type { NoResponse } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, requireTask } from './reads.js';
+import { requireTask, untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
-import { canSee } from '../../../model/scope.js';
 
 /** Each reader can have 64 KiB in memory. */
 const MAX_READERS = 500;

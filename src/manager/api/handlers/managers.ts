@@ -1,20 +1,20 @@
-import type { ManagerAction } from '../../../model/event-types.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
+import type { ManagerAction } from '../../../model/event-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/schemas/managers.js';
+import { formatTimeline } from '../../../protocol/timeline.js';
 import {
   type AddressBook,
-  parseAddressBook,
   findManagerByName,
   hasJoined,
   type ManagerEntry,
+  parseAddressBook,
 } from '../../members/address-book.js';
-import { formatTimeline } from '../../../protocol/timeline.js';
 import {
-  join,
   checkOkToStop,
-  moveDisconnected,
+  join,
   type MemberChangeRequest,
+  moveDisconnected,
   type ProbedHealth,
   remove,
   setVotes,

@@ -1,22 +1,22 @@
-import { nodeId as toNodeId } from '../../../model/ids.js';
-import { requireDuration } from './task-options.js';
-import { failedShare } from '../../../cluster/state/health.js';
-import { toWallTime } from '../../../model/dates.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
+import { failedShare } from '../../../cluster/state/health.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import type { Command } from '../../../model/command.js';
+import { toWallTime } from '../../../model/dates.js';
+import { nodeId as toNodeId } from '../../../model/ids.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { listReservedCapacity } from '../../../scheduler/room/reserved-capacity.js';
 import type { Replica } from '../../replica/replica.js';
+import { takePage } from '../../shared/page-size.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { formatNodePosition, selectNodes } from './list-nodes.js';
 import type { HandlersOptions } from './options.js';
 import { getActor, proposeOrThrow, requireSuccess } from './outcomes.js';
-import { takePage } from '../../shared/page-size.js';
-import { untilConsistent, requireLeadership, requireNode, DEFAULT_PAGE_SIZE } from './reads.js';
-import type { Command } from '../../../model/command.js';
+import { DEFAULT_PAGE_SIZE, requireLeadership, requireNode, untilConsistent } from './reads.js';
+import { requireDuration } from './task-options.js';
 
 export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const countFailures = ({ id }: NodeEntry): number | undefined =>

@@ -1,13 +1,13 @@
 import type { Alert } from '../../../model/alert.js';
+import type { Transport } from '../../../protocol/transport.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { Transport } from '../../../protocol/transport.js';
 import type { Random } from '../../../shared/random.js';
 import type { BackupSchedule } from '../../backup/schedule.js';
 import type { Keyring } from '../../keys/keyring.js';
-import type { WorkerRequests } from '../workers/requests.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ManagerConfig } from '../../shared/config.js';
+import type { WorkerRequests } from '../workers/requests.js';
 
 export interface HandlersOptions {
   readonly replica: Replica;

@@ -1,15 +1,15 @@
-import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import type { Outcome, Success, Command } from '../../../model/command.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
-import { type Proposal, toError } from './rejections.js';
-import { getRestrictions } from '../../../model/permissions.js';
 import { sameJson } from '../../../cluster/codec/json.js';
 import { findTask } from '../../../cluster/queries/views.js';
-import type { Json, FullSpec } from '../../../model/model.js';
+import type { Command, Outcome, Success } from '../../../model/command.js';
+import { ANONYMOUS_ACTOR } from '../../../model/event.js';
+import type { FullSpec, Json } from '../../../model/model.js';
 import { readValue, type StoredValue } from '../../../model/payload.js';
+import { getRestrictions } from '../../../model/permissions.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { Replica } from '../../replica/replica.js';
 import { ExpansionBudget } from '../../shared/page-size.js';
+import type { Caller } from '../access/roles.js';
+import { type Proposal, toError } from './rejections.js';
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null | undefined): string =>

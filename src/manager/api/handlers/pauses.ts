@@ -1,13 +1,13 @@
-import { toWallTime } from '../../../model/dates.js';
 import { ALL_SERVICES, ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import { toWallTime } from '../../../model/dates.js';
+import { taskId } from '../../../model/ids.js';
+import { inScope, type Scope } from '../../../model/scope.js';
+import { fieldError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
 import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { inScope, type Scope } from '../../../model/scope.js';
-import { taskId } from '../../../model/ids.js';
-import { fieldError } from '../../../protocol/errors.js';
 
 export const listPauses = (
   { paused, clockSegments }: ClusterState,

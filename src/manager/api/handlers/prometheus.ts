@@ -2,7 +2,7 @@ import type { ResponseOf } from '../../../protocol/http.js';
 import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { untilConsistent, requireLeadership } from './reads.js';
+import { requireLeadership, untilConsistent } from './reads.js';
 
 type Target = ResponseOf<'listTargets'>[number];
 

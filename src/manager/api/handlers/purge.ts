@@ -1,18 +1,18 @@
-import { implement } from '../api.js';
-import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
-import { requireDuration } from './task-options.js';
-import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { holdsTask } from '../../../cluster/codec/records.js';
 import { Needs } from '../../../cluster/commands/purge.js';
 import { isOlderThan, type PurgeSlice, selectPurge } from '../../../cluster/queries/retention.js';
-import { requireLeadership } from './reads.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { taskId } from '../../../model/ids.js';
+import { getSelectedKind, matchesKind } from '../../../model/kind.js';
 import { inScope } from '../../../model/scope.js';
 import { requireQueueInScope } from '../access/roles.js';
-import { findTask } from '../../../cluster/queries/views.js';
+import { implement } from '../api.js';
+import type { HandlersOptions } from './options.js';
+import { proposeOrThrow } from './outcomes.js';
+import { requireLeadership } from './reads.js';
+import { requireDuration } from './task-options.js';
 import { deleteMembers } from './workflows/cascades.js';
-import { getSelectedKind, matchesKind } from '../../../model/kind.js';
 
 /** The longest call. The caller repeats it for the rest. */
 const MAX_CALL_MS = 1000;

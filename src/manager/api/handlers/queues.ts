@@ -1,19 +1,19 @@
 import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
+import { QUEUE_CHANGES } from '../../../model/options/queue.js';
 import type { QueuePatch } from '../../../model/queue.js';
+import { inScope } from '../../../model/scope.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
 import type { Replica } from '../../replica/replica.js';
+import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
+import { requireQueueInScope } from '../access/roles.js';
 import { type ApiHandlers, type CallContext, implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { rankQueues } from './overview/queue-summary.js';
 import { proposeOrThrow } from './outcomes.js';
+import { rankQueues } from './overview/queue-summary.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from './reads.js';
 import { parseOptions } from './task-options.js';
-import { inScope } from '../../../model/scope.js';
-import { requireQueueInScope } from '../access/roles.js';
-import { QUEUE_CHANGES } from '../../../model/options/queue.js';
-import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
 
 const CURSOR_PREFIX = 'q:';
 

@@ -1,14 +1,14 @@
+import { findTask } from '../../../cluster/queries/views.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import { findTask } from '../../../cluster/queries/views.js';
+import { canSee } from '../../../model/scope.js';
 import { type ClusterRef, formatTimeline } from '../../../protocol/timeline.js';
 import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { nodeNotFound, taskNotFound } from './errors.js';
-import { canSee } from '../../../model/scope.js';
 import type { Caller } from '../access/roles.js';
+import { nodeNotFound, taskNotFound } from './errors.js';
 
 /** The default for `limit`. */
 export const DEFAULT_PAGE_SIZE = 100;

@@ -1,7 +1,13 @@
 import { getRule } from '../../../cluster/commands/table.js';
 import type { Command, CommandOf, Rejection } from '../../../model/command.js';
+import {
+  HISTORY_LIMITS,
+  MAX_UNUSED_SIGNAL_BYTES,
+  MAX_UNUSED_SIGNALS,
+} from '../../../model/history.js';
 import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
 import { MAX_QUEUES } from '../../../model/queue.js';
+import { describeUnset } from '../../../model/secret.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatMiB } from '../../shared/heap-capacity.js';
@@ -10,18 +16,12 @@ import { type Caller, outOfScope } from '../access/roles.js';
 import {
   nodeNotFound,
   scheduleNotFound,
+  secretNotFound,
   serviceNotFound,
-  volumeNotFound,
   superseded,
   taskNotFound,
-  secretNotFound,
+  volumeNotFound,
 } from './errors.js';
-import {
-  HISTORY_LIMITS,
-  MAX_UNUSED_SIGNAL_BYTES,
-  MAX_UNUSED_SIGNALS,
-} from '../../../model/history.js';
-import { describeUnset } from '../../../model/secret.js';
 
 /** A command, and who has proposed it where. */
 export interface Proposal {

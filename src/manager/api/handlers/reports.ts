@@ -1,14 +1,19 @@
-import type { ReportItem } from '../../../model/command.js';
-import { pickHints } from '../../../model/attempts.js';
-import { epoch, type TaskId, taskId as toTaskId } from '../../../model/ids.js';
-import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
 import { pickFields } from '../../../cluster/codec/fields.js';
-import type { PreparedItem } from './workflows/history.js';
-import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES, type Progress } from '../../../model/model.js';
-import { measureJson } from '../../shared/json-size.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
+import { pickHints } from '../../../model/attempts.js';
+import type { ReportItem } from '../../../model/command.js';
+import { epoch, type TaskId, taskId as toTaskId } from '../../../model/ids.js';
+import {
+  type AttemptResult,
+  MAX_JSON_DEPTH,
+  MAX_PROGRESS_BYTES,
+  NO_RESULT,
+  type Progress,
+} from '../../../model/model.js';
+import { measureJson } from '../../shared/json-size.js';
 import { MAX_BATCH_BYTES } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
+import type { PreparedItem } from './workflows/history.js';
 
 const ITEM_OVERHEAD = 64;
 

@@ -1,22 +1,30 @@
 import { sameJson } from '../../../cluster/codec/json.js';
+import { toTemplateInput } from '../../../cluster/codec/payload.js';
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
 import type { CommandOf, Rejection } from '../../../model/command.js';
-import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
 import { toWallTime } from '../../../model/dates.js';
+import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
+import { type FullSpec, TIME_OPTION_NAMES } from '../../../model/model.js';
+import type { Values } from '../../../model/options/option.js';
+import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
+import { TIME_ADVICE } from '../../../model/options/types.js';
+import { findDenial } from '../../../model/permissions.js';
 import {
   isFailing,
   RUN_ID_LENGTH,
-  toTriggerTime,
   type Schedule,
   type ScheduleSpec,
   type Trigger,
+  toTriggerTime,
 } from '../../../model/schedule.js';
+import { canSee } from '../../../model/scope.js';
+import { workflowOf } from '../../../model/workflow.js';
 import {
-  type QuorateError,
   type FieldPath,
   fieldError,
   fromProblem,
   nestError,
+  type QuorateError,
 } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
@@ -24,28 +32,20 @@ import { randomString } from '../../../shared/random.js';
 import { refuseAmbiguousWeekday, TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
+import { takePage } from '../../shared/page-size.js';
 import { type Caller, redactFor } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
-import type { HandlersOptions } from './options.js';
-import { parseOptions } from './task-options.js';
-import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
-import { toError } from './rejections.js';
-import { takePage } from '../../shared/page-size.js';
-import { untilConsistent, requireLeadership, DEFAULT_PAGE_SIZE } from './reads.js';
 import { scheduleNotFound } from './errors.js';
+import type { HandlersOptions } from './options.js';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
+import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from './reads.js';
+import { toError } from './rejections.js';
 import { createMountCheck } from './services/mount-writers.js';
 import { createWriterCheck } from './services/writers.js';
-import { validateTask, toTaskSpec } from './submit.js';
-import { canSee } from '../../../model/scope.js';
-import { TIME_OPTION_NAMES, type FullSpec } from '../../../model/model.js';
-import { workflowOf } from '../../../model/workflow.js';
+import { toTaskSpec, validateTask } from './submit.js';
+import { parseOptions } from './task-options.js';
 import { locateRejection, toWorkflowSpec } from './workflows/workflow-spec.js';
-import type { Values } from '../../../model/options/option.js';
-import { SCHEDULE_ROWS } from '../../../model/options/schedule.js';
-import { TIME_ADVICE } from '../../../model/options/types.js';
-import { findDenial } from '../../../model/permissions.js';
-import { toTemplateInput } from '../../../cluster/codec/payload.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;

@@ -1,38 +1,44 @@
-import type { CommandOf, Outcome, Rejection as CommandRejection } from '../../../model/command.js';
-import { type TaskId, taskId } from '../../../model/ids.js';
 import { toStoredValue } from '../../../cluster/codec/payload.js';
-import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
-import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
+import { findGatedOption } from '../../../cluster/commands/versions.js';
+import { findTask, resultView } from '../../../cluster/queries/views.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../model/attempts.js';
+import type { CommandOf, Rejection as CommandRejection, Outcome } from '../../../model/command.js';
+import { getCorrectedMs, toOptionTime } from '../../../model/dates.js';
+import { type TaskId, taskId } from '../../../model/ids.js';
 import {
   FINISHED,
+  type FullSpec,
   hasDates,
+  MAX_JSON_DEPTH,
   NO_RESULT,
   type ParameterValues,
-  type FullSpec,
 } from '../../../model/model.js';
-import { findTask, resultView } from '../../../cluster/queries/views.js';
 import { canSee } from '../../../model/scope.js';
-import { ExpansionBudget, MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
-import type { CallContext } from '../api.js';
+import { withOptions } from '../../../model/spec.js';
+import { hasRule } from '../../../model/versions.js';
+import { countTasks } from '../../../model/workflow.js';
 import {
   type ErrorCode,
-  QuorateError,
   type FieldPath,
   type FieldProblem,
   formatFieldProblem,
   fromProblem,
+  QuorateError,
 } from '../../../protocol/errors.js';
-import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
-import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
-import { type Caller, checkRunPermission } from '../access/roles.js';
+import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
 import type { Replica } from '../../replica/replica.js';
+import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
+import { ExpansionBudget, MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
+import { type Caller, checkRunPermission } from '../access/roles.js';
+import type { CallContext } from '../api.js';
 import { formatTooEarly } from './errors.js';
-import type { TaskIds } from './task-ids.js';
+import { requireSuccess, resolveConflict } from './outcomes.js';
+import { describeRejection, type Proposal, STATE_FULL_RETRY_MS } from './rejections.js';
 import { findMountConflict } from './services/mount-writers.js';
+import type { TaskIds } from './task-ids.js';
 import { timeMs, validateTaskOptions } from './task-options.js';
-import { countTasks } from '../../../model/workflow.js';
 import {
   countOrderedWork,
   hasLinks,
@@ -42,12 +48,6 @@ import {
   withLinks,
 } from './workflows/links.js';
 import { validateReferences } from './workflows/parameters.js';
-import { requireSuccess, resolveConflict } from './outcomes.js';
-import { type Proposal, describeRejection, STATE_FULL_RETRY_MS } from './rejections.js';
-import { getCorrectedMs, toOptionTime } from '../../../model/dates.js';
-import { withOptions } from '../../../model/spec.js';
-import { hasRule } from '../../../model/versions.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../model/attempts.js';
 
 /** The nesting levels that a request adds around the task's input. */
 const REQUEST_LEVELS = 2;

@@ -1,12 +1,12 @@
 import { ANY_TASK, type TaskQuery } from '../../../cluster/queries/pages.js';
 import { type ClockSegment, toClusterTime } from '../../../model/dates.js';
+import { getSelectedKind } from '../../../model/kind.js';
+import type { Scope } from '../../../model/scope.js';
+import { isCondition } from '../../../model/task-condition.js';
 import type { WallTime } from '../../../model/time.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './task-options.js';
-import type { Scope } from '../../../model/scope.js';
-import { isCondition } from '../../../model/task-condition.js';
-import { getSelectedKind } from '../../../model/kind.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(

@@ -1,6 +1,6 @@
 import { v7 } from 'uuid';
-import type { Clock } from '../../../shared/clock.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
+import type { Clock } from '../../../shared/clock.js';
 import { type Random, uuidBytes } from '../../../shared/random.js';
 
 /**

@@ -2,6 +2,7 @@
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { toMilliseconds } from '../../../model/durations.js';
 import { TASK_OPTIONS } from '../../../model/model.js';
+import { listTmpfsTargets } from '../../../model/options/engine.js';
 import {
   findProblem,
   type Problem,
@@ -12,13 +13,12 @@ import {
 } from '../../../model/options/option.js';
 import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
 import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { QuorateError, fieldError } from '../../../protocol/errors.js';
+import { toVolumeVariable } from '../../../model/volume.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas/common.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
-import { toVolumeVariable } from '../../../model/volume.js';
-import { listTmpfsTargets } from '../../../model/options/engine.js';
 
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
   typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;

@@ -1,22 +1,22 @@
-import type { PendingReason } from '../../../model/queue.js';
 import { taskWithDates } from '../../../cluster/queries/dates.js';
-import { findPendingReason } from '../../../scheduler/explain/pending-reason.js';
-import { findDenial } from '../../../model/permissions.js';
-import { findTask, type TaskSnapshot } from '../../../cluster/queries/views.js';
-import { taskId as toTaskId } from '../../../model/ids.js';
-import { FINISHED, type Task } from '../../../model/model.js';
-import { inScope } from '../../../model/scope.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { findRetryCause } from '../../../cluster/queries/retrying.js';
+import { findTask, type TaskSnapshot } from '../../../cluster/queries/views.js';
 import { isRetrying } from '../../../cluster/state/queues/retrying.js';
 import { toWallTime } from '../../../model/dates.js';
 import { summarizeError } from '../../../model/error-text.js';
+import { taskId as toTaskId } from '../../../model/ids.js';
+import { FINISHED, type Task } from '../../../model/model.js';
+import { findDenial } from '../../../model/permissions.js';
+import type { PendingReason } from '../../../model/queue.js';
+import { inScope } from '../../../model/scope.js';
 import {
   isCondition,
   matchesCondition,
   matchesPendingFilter,
 } from '../../../model/task-condition.js';
 import type { QueryOf } from '../../../protocol/http.js';
+import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { findPendingReason } from '../../../scheduler/explain/pending-reason.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, redactFor } from '../access/roles.js';
 

@@ -1,18 +1,18 @@
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
 import { type JoinToken, MAX_TOKEN_BYTES, SCOPABLE_ROLES } from '../../../model/access.js';
+import { allows } from '../../../model/permissions.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { TokenView } from '../../../protocol/schemas/access.js';
-import { QuorateError, fieldError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
-import { requireSize } from '../../shared/json-size.js';
 import { deriveJoinKey, newToken } from '../../keys/token.js';
-import { implement } from '../api.js';
+import { requireSize } from '../../shared/json-size.js';
 import { getTrustedCas } from '../access/client-certificate.js';
+import { implement } from '../api.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
-import { allows } from '../../../model/permissions.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
   const getIssuer = () => ({

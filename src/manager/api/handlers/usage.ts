@@ -1,5 +1,5 @@
 import type { TaskEntry } from '../../../cluster/state/state.js';
-import { nodeId as toNodeId, type NodeId } from '../../../model/ids.js';
+import { type NodeId, nodeId as toNodeId } from '../../../model/ids.js';
 import { queueOf } from '../../../model/queue.js';
 import { inScope } from '../../../model/scope.js';
 import type { UnavailableUsage } from '../../../model/task-usage.js';

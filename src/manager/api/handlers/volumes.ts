@@ -12,6 +12,7 @@ import { inScope } from '../../../model/scope.js';
 import { toLeftoverName, type Volume } from '../../../model/volume.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
+import { sleep } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
@@ -19,7 +20,6 @@ import { volumeNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
-import { sleep } from '../../../shared/clock.js';
 
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
 const COPY_WAIT_MS = 3000;

@@ -1,8 +1,10 @@
-import { hasRule } from '../../../model/versions.js';
+import { pickFields } from '../../../cluster/codec/fields.js';
+import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
+import { resumeSession } from '../../../cluster/commands/nodes.js';
+import { resetGatedFields } from '../../../cluster/commands/versions.js';
+import { readHistory } from '../../../cluster/queries/history.js';
 import { getReplacementWait } from '../../../cluster/queries/start-deadlines.js';
-import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
-import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
-import { formatWorkerActor } from '../../../model/event.js';
+import type { NodeEntry, TaskEntry } from '../../../cluster/state/state.js';
 import type {
   Command,
   LocalAttempt,
@@ -10,44 +12,42 @@ import type {
   ReportDecision,
   WriteReceipt,
 } from '../../../model/command.js';
+import { formatWorkerActor } from '../../../model/event.js';
 import {
   epoch,
+  parseWorkerId,
   nodeId as toNodeId,
   session as toSession,
   taskId as toTaskId,
-  parseWorkerId,
 } from '../../../model/ids.js';
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
-import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
-import { resumeSession } from '../../../cluster/commands/nodes.js';
-import { resetGatedFields } from '../../../cluster/commands/versions.js';
-import { pickFields } from '../../../cluster/codec/fields.js';
-import type { NodeEntry, TaskEntry } from '../../../cluster/state/state.js';
+import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
+import { hasRule } from '../../../model/versions.js';
+import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ResponseOf } from '../../../protocol/http.js';
+import { signTimeline } from '../../keys/timeline-proof.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson, requireSize } from '../../shared/json-size.js';
-import { type Caller, requireOwnNode } from '../access/roles.js';
-import { implement } from '../api.js';
-import { signTimeline } from '../../keys/timeline-proof.js';
+import { weighPackReads } from '../../shared/pack-reads.js';
 import { getTrustedCas } from '../access/client-certificate.js';
-import { checkWorkerCluster } from './check-cluster.js';
 import {
   ownershipError,
   refuseAgentNode,
   toClaim,
   toWorkerCredential,
 } from '../access/node-owners.js';
-import type { HandlersOptions } from './options.js';
-import { unexpected, requireSuccess } from './outcomes.js';
-import { getClusterRef, requireLeadership, requireNode } from './reads.js';
+import { type Caller, requireOwnNode } from '../access/roles.js';
+import { implement } from '../api.js';
+import { checkWorkerCluster } from './check-cluster.js';
 import { superseded } from './errors.js';
-import { weighPackReads } from '../../shared/pack-reads.js';
+import type { HandlersOptions } from './options.js';
+import { requireSuccess, unexpected } from './outcomes.js';
+import { getClusterRef, requireLeadership, requireNode } from './reads.js';
 import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
-import { prepareItems, usesHistory, type PreparedItem } from './workflows/history.js';
-import { readHistory } from '../../../cluster/queries/history.js';
+import { type PreparedItem, prepareItems, usesHistory } from './workflows/history.js';
 
 /** So the leader gets about 200 measurements a second at most. */
 const USAGE_MS_PER_NODE = 5;

@@ -1,12 +1,12 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
+import type { RequiredRole } from '../../../model/permissions.js';
+import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import { ANONYMOUS, type Caller } from '../access/roles.js';
-import { QuorateError } from '../../../protocol/errors.js';
 import { MIN_HELD_BYTES } from './body-budget.js';
 import { mayExceed, refuseLargeBody } from './errors.js';
-import type { RequiredRole } from '../../../model/permissions.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;

@@ -1,8 +1,8 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
+import { stringifyJson } from '../../../model/json-numbers.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RequestInput } from '../../../protocol/http.js';
 import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
-import { stringifyJson } from '../../../model/json-numbers.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import { needsDecoding, type Replies } from './replies.js';

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { packageRoot } from '../../../shared/package.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { packageRoot } from '../../../shared/package.js';
 
 /** Reads a file of the build of src/dashboard. */
 export function readAsset(file: string): Buffer {

@@ -1,11 +1,11 @@
-import { type IncomingHttpHeaders, STATUS_CODES, type ServerResponse } from 'node:http';
+import { type IncomingHttpHeaders, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import {
   type ErrorCode,
+  errorToProblem,
   type Problem,
   problem,
   QuorateError,
-  errorToProblem,
 } from '../../../protocol/errors.js';
 
 export const PROBLEM_TYPE = 'application/problem+json; charset=utf-8';

@@ -1,9 +1,9 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import type { Clock } from '../../../shared/clock.js';
-import { type EventLine, isEvent } from '../../../protocol/events.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { type EventLine, isEvent } from '../../../protocol/events.js';
 import type { RequestInput } from '../../../protocol/http.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';

@@ -1,14 +1,14 @@
 import type { FastifyReply, FastifyRequest } from 'fastify';
-import type { Clock } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
+import { Histogram } from '../../../metrics/histogram.js';
 import { type Problem, problem } from '../../../protocol/errors.js';
 import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
-import { Histogram } from '../../../metrics/histogram.js';
+import type { Clock } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
+import { decodeToJson, findHolders } from '../../../shared/payload.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
-import { toProblem, sendProblem } from './errors.js';
+import { sendProblem, toProblem } from './errors.js';
 import { serializeResponse } from './result-text.js';
-import { decodeToJson, findHolders } from '../../../shared/payload.js';
 
 const REQUEST_BOUNDS_S = [0.005, 0.02, 0.1, 0.5, 2, 10];
 const JSON_TYPE = 'application/json; charset=utf-8';

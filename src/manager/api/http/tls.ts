@@ -1,11 +1,11 @@
 import type { Socket } from 'node:net';
 import type { Server, TlsOptions } from 'node:tls';
 import { CLUSTER_NAME } from '../../../client/trust.js';
+import { problem, TOKEN_HINT } from '../../../protocol/errors.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import { TOKEN_HINT, problem } from '../../../protocol/errors.js';
-import { readPem } from '../../keys/pem-files.js';
 import type { Keyring } from '../../keys/keyring.js';
+import { readPem } from '../../keys/pem-files.js';
 import type { PemFiles } from '../../shared/config.js';
 import { formatLastResponse } from './errors.js';
 

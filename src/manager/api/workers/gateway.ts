@@ -1,6 +1,4 @@
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
-import type { ClusterRef } from '../../../protocol/timeline.js';
+import { parseDocument } from '../../../model/json-numbers.js';
 import {
   API_ERRORS,
   isPermanent,
@@ -12,28 +10,30 @@ import type { RequestInput } from '../../../protocol/http.js';
 import { routes } from '../../../protocol/routes.js';
 import { ClusterRefSchema } from '../../../protocol/schemas/cluster.js';
 import { Id } from '../../../protocol/schemas/common.js';
+import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
+import type { ClusterRef } from '../../../protocol/timeline.js';
 import {
+  type LeaderInfo,
   parseHeartbeat,
-  type WorkerHeartbeat,
+  type Socket,
   WORKER_CONNECT_PATH,
   WORKER_ROUTES,
-  type LeaderInfo,
-  type Socket,
+  type WorkerHeartbeat,
 } from '../../../protocol/worker-messages.js';
-import type { AssignmentUpdate } from '../../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import type { AccessRule } from '../access/authorizer.js';
+import { toWorkerCredential } from '../access/node-owners.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, requireOwnNode } from '../access/roles.js';
-import type { CallContext, ApiHandlers } from '../api.js';
+import type { ApiHandlers, CallContext } from '../api.js';
 import { ENDED } from '../http/context.js';
 import { toProblem } from '../http/errors.js';
 import { getInputParser } from '../http/input.js';
 import { compileValidator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
-import { parseDocument } from '../../../model/json-numbers.js';
-import { toWorkerCredential } from '../access/node-owners.js';
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;

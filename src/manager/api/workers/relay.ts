@@ -1,6 +1,6 @@
-import type { Transport } from '../../../protocol/transport.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
-import { QuorateError, fromProblem } from '../../../protocol/errors.js';
+import { fromProblem, QuorateError } from '../../../protocol/errors.js';
+import type { Transport } from '../../../protocol/transport.js';
 import type { Replica } from '../../replica/replica.js';
 import { checkWorkerCluster } from '../handlers/check-cluster.js';
 import type { HandlersOptions } from '../handlers/options.js';

@@ -1,18 +1,18 @@
-import type { Clock } from '../../../shared/clock.js';
+import { formatFieldProblem } from '../../../protocol/errors.js';
 import { EXEC_WAIT_MS, MAX_EXECS_PER_NODE } from '../../../protocol/exec.js';
 import {
   type ExecRequest,
   type ExecResponse,
   ExecResponseSchema,
 } from '../../../protocol/schemas/exec.js';
-import type { Socket } from '../../../protocol/worker-messages.js';
 import {
+  type LogRequest,
   type LogResponse,
   LogResponseSchema,
-  type LogRequest,
 } from '../../../protocol/schemas/logs.js';
+import type { Socket } from '../../../protocol/worker-messages.js';
+import type { Clock } from '../../../shared/clock.js';
 import { compilePruner, compileValidator } from '../http/validate.js';
-import { formatFieldProblem } from '../../../protocol/errors.js';
 
 /** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */
 export type NoResponse = 'unconnected' | 'silent';

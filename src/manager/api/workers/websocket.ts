@@ -2,15 +2,15 @@ import { type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { WebSocketServer } from 'ws';
-import { type Problem, QuorateError, problem } from '../../../protocol/errors.js';
+import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
 import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
-import { createInbox, createMessageBudget } from './inbox.js';
-import { writeProblem } from '../http/errors.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
+import { writeProblem } from '../http/errors.js';
 import type { HostCheck } from '../http/host-check.js';
-import { ANONYMOUS_PEER, CONNECT_RULE, type WorkerGateway, type RemotePeer } from './gateway.js';
+import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.js';
+import { createInbox, createMessageBudget } from './inbox.js';
 
 export interface UpgradeOptions {
   readonly hostCheck: Pick<HostCheck, 'check'>;

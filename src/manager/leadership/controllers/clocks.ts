@@ -1,8 +1,8 @@
+import { createAlert } from '../../../model/alert.js';
 import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
-import { createAlert } from '../../../model/alert.js';
 
 /** Keeps the date at the median of the managers' clocks, and reports skewed clocks. */
 export function dateController({ host, time }: ControllerContext): Controller {

@@ -1,28 +1,28 @@
-import type { ManagerFlags } from '../../shared/cluster-flags.js';
 import type { ServerId, Term } from '../../../../raft/ids.js';
 import type { Storage } from '../../../../storage/storage.js';
-import type { Clock } from '../../../shared/clock.js';
 import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { TextReader } from '../../../cluster/state/texts.js';
+import type { Alert } from '../../../model/alert.js';
 import type { Command, Outcome } from '../../../model/command.js';
-import type { PayloadReader } from '../../../model/payload.js';
-import type { NodeUsage } from '../../../model/node-usage.js';
 import type { NodeId } from '../../../model/ids.js';
+import type { NodeUsage } from '../../../model/node-usage.js';
+import type { PayloadReader } from '../../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { HandoffState } from '../../peers/transport.js';
+import type { ManagerFlags } from '../../shared/cluster-flags.js';
 import type { ManagerConfig } from '../../shared/config.js';
 import type { DiskLevel } from '../../shared/disk-space.js';
+import type { QueueRecorder } from '../../shared/queue-recorder.js';
 import type { ClusterClock } from '../cluster-clock.js';
 import type { HandoffCache } from '../handoff-cache.js';
 import type { LeaderCounts } from '../leader-counts.js';
 import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
 import type { Watches } from '../watches.js';
-import type { QueueRecorder } from '../../shared/queue-recorder.js';
-import type { Alert } from '../../../model/alert.js';
-import type { TextReader } from '../../../cluster/state/texts.js';
 
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {

@@ -1,6 +1,6 @@
-import { type DiskSpace, isAtLeast, getDiskLevel } from '../../shared/disk-space.js';
-import type { Controller, ControllerContext } from './controller.js';
 import { type Alert, createAlert } from '../../../model/alert.js';
+import { type DiskSpace, getDiskLevel, isAtLeast } from '../../shared/disk-space.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 /** A large disk is reported below this share of free space, long before its level changes. */
 const MIN_FREE_SHARE = 0.1;

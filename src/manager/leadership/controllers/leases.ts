@@ -1,5 +1,5 @@
-import type { Controller, ControllerContext } from './controller.js';
 import { createAlert } from '../../../model/alert.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 /** Expires leases, after pending heartbeats were read: a busy leader must not blame its nodes. */
 export function leaseController(context: ControllerContext): Controller {

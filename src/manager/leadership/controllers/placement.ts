@@ -1,12 +1,12 @@
+import { anyPlaceable } from '../../../cluster/state/queue.js';
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
-import { isAtLeast } from '../../shared/disk-space.js';
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
+import { isAtLeast } from '../../shared/disk-space.js';
+import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
-import { anyPlaceable } from '../../../cluster/state/queue.js';
 
 const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;

@@ -1,5 +1,5 @@
-import type { Timer } from '../../../shared/clock.js';
 import { nextLimitOpensAt } from '../../../cluster/state/queues/queue-table.js';
+import type { Timer } from '../../../shared/clock.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**

@@ -1,26 +1,26 @@
-import type { Limits } from '../../shared/config.js';
-import { type ClusterFlag, getLargest } from '../../shared/cluster-flags.js';
-import { REPORT_TTL_MS } from '../machines.js';
-import {
-  type RecordLookup,
-  sumOutcomes,
-  type OutcomeCounts,
-} from '../../../cluster/state/finished.js';
-import type { SlotGroup } from '../../../cluster/state/pack-header.js';
-import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { downtimeSince } from '../../../model/dates.js';
-import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { DEFAULT_SETTINGS } from '../../../model/settings.js';
-import type { Controller, ControllerContext } from './controller.js';
 import { holdsTask } from '../../../cluster/codec/records.js';
+import { isLeftByInstance } from '../../../cluster/queries/instance-nodes.js';
 import {
   computeExcess,
   isOlderThan,
   MAX_PURGED_TASKS,
   selectPurge,
 } from '../../../cluster/queries/retention.js';
-import { isLeftByInstance } from '../../../cluster/queries/instance-nodes.js';
+import {
+  type OutcomeCounts,
+  type RecordLookup,
+  sumOutcomes,
+} from '../../../cluster/state/finished.js';
+import type { SlotGroup } from '../../../cluster/state/pack-header.js';
+import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
+import { downtimeSince } from '../../../model/dates.js';
 import { toSchedulingQueue } from '../../../model/queue.js';
+import { DEFAULT_SETTINGS } from '../../../model/settings.js';
+import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
+import { type ClusterFlag, getLargest } from '../../shared/cluster-flags.js';
+import type { Limits } from '../../shared/config.js';
+import { REPORT_TTL_MS } from '../machines.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 /** The pause after a pass that found little to delete. */
 const IDLE_INTERVAL_MS = 5000;

@@ -1,23 +1,23 @@
-import type { Clock } from '../../../shared/clock.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';
 import type { Command } from '../../../model/command.js';
-import { type ScheduleId, taskId } from '../../../model/ids.js';
-import type { ClusterTime } from '../../../model/time.js';
 import { toWallTime } from '../../../model/dates.js';
+import { type ScheduleId, taskId } from '../../../model/ids.js';
 import {
   getWaitingRun,
   MAX_CATCH_UP_RUNS,
-  toTriggerTime,
   type Schedule,
   type ScheduledRun,
+  toTriggerTime,
 } from '../../../model/schedule.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { countTasks } from '../../../model/workflow.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { TriggerError } from '../../cron/next-run.js';
 import { getDueOccurrences } from '../../cron/trigger.js';
-import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
-import { countTasks } from '../../../model/workflow.js';
 
 /** The maximum number of tasks in one proposal. */
 const MAX_TASKS = 2000;

@@ -1,6 +1,6 @@
-import { isLow } from '../../../model/node-usage.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { Command } from '../../../model/command.js';
+import { isLow } from '../../../model/node-usage.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import { planService } from '../../../scheduler/services/reconcile.js';
 import type { ServiceContext } from '../../../scheduler/services/spread.js';

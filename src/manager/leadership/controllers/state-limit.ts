@@ -1,14 +1,14 @@
+import type { ClusterState } from '../../../cluster/state/state.js';
 import {
   isLargeQueue,
   mustLeaveSpace,
   payloadStorageBytes,
   stateBytes,
 } from '../../../cluster/state/usage.js';
-import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
-import { formatMiB, formatHeapWarning } from '../../shared/heap-capacity.js';
-import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 import { type Alert, type AlertCode, createAlert } from '../../../model/alert.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
+import { formatHeapWarning, formatMiB } from '../../shared/heap-capacity.js';
+import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 
 const WARNING_SHARE = 0.8;
 

@@ -1,12 +1,12 @@
 import { Heap } from '../../../cluster/state/heap.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
 import { getStopCause } from '../../../model/attempts.js';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
-import type { Task } from '../../../model/model.js';
-import type { MonotonicTime } from '../../../model/time.js';
 import type { Epoch, TaskId } from '../../../model/ids.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { Task } from '../../../model/model.js';
 import { getMaxStopWait, type StopOrderEntry } from '../../../model/stop-order.js';
+import type { MonotonicTime } from '../../../model/time.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 interface TimeoutEntry {
   at: MonotonicTime;

@@ -1,5 +1,5 @@
-import { getNewestVersion } from '../../../model/versions.js';
 import { nextVersionCommand, raiseVersion } from '../../../cluster/commands/versions.js';
+import { getNewestVersion } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Raises or confirms the version of the cluster when the managers' builds allow it. */

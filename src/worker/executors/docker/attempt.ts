@@ -1,55 +1,55 @@
 import { pause, waitAtMost } from '../../../client/retry.js';
-import type { Timer } from '../../../shared/clock.js';
-import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
+import { listTmpfsTargets } from '../../../model/options/engine.js';
+import { hasPermissions } from '../../../model/service.js';
+import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
-import type { ResourceSample } from '../../resources/cgroups.js';
+import type { Timer } from '../../../shared/clock.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
+import type { ResourceSample } from '../../resources/cgroups.js';
+import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
+import type { CommandOutput, RunningCommand } from '../command.js';
 import {
   asUnstarted,
-  type ExecutionOutcome,
-  createOutcome,
-  type ExecutorHooks,
   codedFailure,
-  type RunningAttempt,
+  createOutcome,
+  type ExecutionOutcome,
+  type ExecutorHooks,
   mayRunToEnd,
+  type RunningAttempt,
   type StopReason,
   stoppedOutcome,
 } from '../executor.js';
-import type { ExecSpec } from '../../../protocol/schemas/exec.js';
-import type { CommandOutput, RunningCommand } from '../command.js';
-import { startContainerCommand } from './command.js';
-import { exclusiveUnsupported } from '../watchdog.js';
-import { type ContainerState, DockerApiError, DockerUnavailableError } from './client.js';
-import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
-import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
-import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
-import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
-import { prepareMounts } from './mounts/image-mounts.js';
-import type { LateMounts } from './mounts/late-mounts.js';
-import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
-import { hasPermissions } from '../../../model/service.js';
-import { createMountPoints } from './mounts/mount-points.js';
-import { countMachineOomKills, findOomKill } from './oom-kills.js';
-import { ADDRESS_LABEL } from './networks/service-addresses.js';
-import { checkCreated } from './preflight.js';
-import { pullImage } from './pull.js';
-import { applyPolicy } from './policy.js';
-import { NETWORK_NOT_FOUND, toErrorOutcome } from './error-outcome.js';
 import { writeResults } from '../results.js';
 import { succeedWith } from '../value-file.js';
-import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
+import { exclusiveUnsupported } from '../watchdog.js';
+import { type ContainerState, DockerApiError, DockerUnavailableError } from './client.js';
+import { startContainerCommand } from './command.js';
+import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
+import type { AttemptContext } from './context.js';
+import { buildCreateRequest } from './create-request.js';
+import { NETWORK_NOT_FOUND, toErrorOutcome } from './error-outcome.js';
+import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
+import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
+import { prepareMounts } from './mounts/image-mounts.js';
+import type { LateMounts } from './mounts/late-mounts.js';
+import { createMountPoints } from './mounts/mount-points.js';
 import {
   createParents,
   findVolumeFiles,
   type VolumeFile,
   writeVolumeFiles,
 } from './mounts/volume-files.js';
-import type { AttemptContext } from './context.js';
-import { buildCreateRequest } from './create-request.js';
+import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
+import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
+import { ADDRESS_LABEL } from './networks/service-addresses.js';
+import { countMachineOomKills, findOomKill } from './oom-kills.js';
+import { applyPolicy } from './policy.js';
+import { checkCreated } from './preflight.js';
+import { pullImage } from './pull.js';
 import { RestartWatch } from './restart-watch.js';
+import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
 import { withMark } from './stop-marks.js';
-import { listTmpfsTargets } from '../../../model/options/engine.js';
 
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;

@@ -5,21 +5,21 @@ import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { inspect, promisify } from 'node:util';
 import type Docker from 'dockerode';
-import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
+import type { WallTime } from '../../../model/time.js';
+import { splitImageName } from '../../../protocol/image-name.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
+import type { TerminalSize } from '../../../protocol/schemas/exec.js';
+import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import {
   findCgroupOf,
   measureGroup,
   type ResourceSample,
   toMemoryFigures,
 } from '../../resources/cgroups.js';
-import type { TerminalSize } from '../../../protocol/schemas/exec.js';
-import { splitImageName } from '../../../protocol/image-name.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
 import { runCheckCommand } from './check-command.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
-import type { WallTime } from '../../../model/time.js';
 
 /** The engine rejected a call, with this HTTP status and message. */
 export class DockerApiError extends Error {

@@ -1,7 +1,7 @@
 import { access, constants, stat } from 'node:fs/promises';
 import { pause } from '../../../client/retry.js';
-import type { Clock } from '../../../shared/clock.js';
 import type { WallTime } from '../../../model/time.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { AttemptOutput } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';
 import { type LogLine, type OutputFrame, readFrames } from './log-frames.js';

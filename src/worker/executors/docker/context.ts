@@ -1,12 +1,12 @@
-import type { Clock } from '../../../shared/clock.js';
 import type { Mount } from '../../../model/model.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { PortBinding, ResolvedFile, UserIds } from '../../resources/attempt-resources.js';
 import type { Watchdog } from '../watchdog.js';
 import type { DockerClient } from './client.js';
 import type { NetworkMembership } from './networks/networks.js';
-import type { PulledImages } from './pulled-images.js';
 import type { ContainerPolicy } from './policy.js';
+import type { PulledImages } from './pulled-images.js';
 import type { StopMark } from './stop-marks.js';
 
 /** What an attempt needs from its executor. */

@@ -1,19 +1,19 @@
 import { cpus } from 'node:os';
 import { toLocalName } from '../../../model/application.js';
-import { type Mount, CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { WriteAccess } from '../../resources/directories.js';
 import { oomScoreAdjFor } from '../../resources/cgroups.js';
+import type { WriteAccess } from '../../resources/directories.js';
+import { toWorkflowVariables } from '../results.js';
 import { toTraceVariables } from '../trace-variables.js';
 import { LEASE_VARIABLE } from '../watchdog.js';
-import { NETWORK_LABEL } from './networks/networks.js';
-import { WRITES_LABEL } from './mounts/writers.js';
-import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
-import { ADDRESS_LABEL } from './networks/service-addresses.js';
-import { toWorkflowVariables } from '../results.js';
-import type { VolumeFile } from './mounts/volume-files.js';
 import type { AttemptContext } from './context.js';
 import { toHostConfig } from './engine-options.js';
+import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
+import type { VolumeFile } from './mounts/volume-files.js';
+import { WRITES_LABEL } from './mounts/writers.js';
+import { NETWORK_LABEL } from './networks/networks.js';
+import { ADDRESS_LABEL } from './networks/service-addresses.js';
 
 /** The smallest limits that Docker accepts. */
 const MIN_MEMORY_MIB = 6;

@@ -1,50 +1,50 @@
+import { waitAtMost } from '../../../client/retry.js';
+import { joinsNetwork } from '../../../model/addresses.js';
+import { toLocalName } from '../../../model/application.js';
+import type { ContainerRun } from '../../../model/model.js';
+import { MEMORY_LIMIT_ADVICE } from '../../../model/node-usage.js';
+import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
+import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
+import { isSecretId } from '../../../model/secret.js';
+import { isAdoptable } from '../../../model/service.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { ContainerRun } from '../../../model/model.js';
-import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
-import { isAdoptable } from '../../../model/service.js';
-import type { ClusterRef } from '../../../protocol/timeline.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import {
-  type AdoptedAttempt,
-  type Executor,
-  type ExecutorHooks,
-  failure,
-  type RunningAttempt,
-  finishedAttempt,
-} from '../executor.js';
-import { Watchdog } from '../watchdog.js';
-import { ContainerAttempt } from './attempt.js';
-import {
-  DockerClient,
-  DockerUnavailableError,
-  type ContainerSummary,
-  limitsMemory,
-} from './client.js';
 import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
+import { POSITIONS_VARIABLE, recoverSecrets, resolveRun } from '../../resources/resolve-run.js';
+import {
+  type AdoptedAttempt,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  finishedAttempt,
+  type RunningAttempt,
+} from '../executor.js';
+import { Watchdog } from '../watchdog.js';
+import { ContainerAttempt } from './attempt.js';
+import {
+  type ContainerSummary,
+  DockerClient,
+  DockerUnavailableError,
+  limitsMemory,
+} from './client.js';
+import type { AttemptContext } from './context.js';
 import { findDigest } from './image.js';
-import { fetchValueFile } from './results-archive.js';
-import { toLocalName } from '../../../model/application.js';
-import { joinsNetwork } from '../../../model/addresses.js';
-import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
-import { PulledImages } from './pulled-images.js';
-import { ContainerReaper } from './reaper.js';
-import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
-import { waitAtMost } from '../../../client/retry.js';
-import type { AttemptContext } from './context.js';
+import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
+import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
+import { PulledImages } from './pulled-images.js';
+import { ContainerReaper } from './reaper.js';
+import { fetchValueFile } from './results-archive.js';
 import { renameKeepingMark, type StopMark } from './stop-marks.js';
-import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
-import { POSITIONS_VARIABLE, recoverSecrets, resolveRun } from '../../resources/resolve-run.js';
-import { MEMORY_LIMIT_ADVICE } from '../../../model/node-usage.js';
-import { isSecretId } from '../../../model/secret.js';
 
 export interface ContainerExecutorOptions {
   /** The engine's unix socket. */

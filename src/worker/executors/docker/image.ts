@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
+import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../../model/image-volumes.js';
 import { LOCAL_IMAGE_PREFIX } from '../../../model/local-images.js';
 import type { ContainerRun } from '../../../model/model.js';
-import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../../model/image-volumes.js';
 import { omitDefaultRegistry, splitImageName } from '../../../protocol/image-name.js';
 import type { StartedContainer } from '../executor.js';
 import type { ImageDetails } from './client.js';

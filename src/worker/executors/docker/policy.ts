@@ -1,13 +1,13 @@
 import { access, readlink, realpath } from 'node:fs/promises';
 import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
-import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
-import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
 import {
   findMissingGrantFlags,
   listDeviceSources,
   listGrants,
 } from '../../../model/options/engine.js';
+import { formatUserFlags, IMAGE_USER } from '../../../model/options/run.js';
+import { findMissingUlimitFlag } from '../../../model/options/ulimits.js';
 
 /** What the containers of tasks may use on this machine. */
 export interface ContainerPolicy {

@@ -1,9 +1,9 @@
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { ExecutorHooks } from '../executor.js';
+import { SecretMask } from '../mask.js';
 import { DockerApiError, type DockerClient, type PullEvent } from './client.js';
 import { findRegistryLogin, toServerAddress } from './registry-login.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { SecretMask } from '../mask.js';
 
 /** Each progress report is a write to the cluster's log. */
 const MIN_PROGRESS_INTERVAL_MS = 1000;

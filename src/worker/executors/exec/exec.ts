@@ -1,61 +1,61 @@
 import { closeSync, fchmodSync, openSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { isAbsolute, join } from 'node:path';
-import type { Clock, Timer } from '../../../shared/clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../../model/model.js';
 import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
-import type { Logger, LogLevel } from '../../../shared/logger.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import {
-  asUnstarted,
-  type ExecutionOutcome,
-  createOutcome,
-  type Executor,
-  type ExecutorHooks,
-  failure,
-  finishedAttempt,
-  codedFailure,
-  type RunningAttempt,
-  safeString,
-  mayRunToEnd,
-  type StopReason,
-  stoppedOutcome,
-} from '../executor.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
-import type { CommandOutput, RunningCommand } from '../command.js';
-import { runBeside } from './command.js';
-import { toTraceVariables } from '../trace-variables.js';
-import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger, LogLevel } from '../../../shared/logger.js';
 import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
+import { oomScoreAdjFor, type ResourceSample } from '../../resources/cgroups.js';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
+import { getInitialFileLimit, readProcessKey } from '../../resources/processes.js';
+import { resolveRun } from '../../resources/resolve-run.js';
+import type { CommandOutput, RunningCommand } from '../command.js';
+import { errorToOutcome } from '../errors.js';
+import {
+  asUnstarted,
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  finishedAttempt,
+  mayRunToEnd,
+  type RunningAttempt,
+  type StopReason,
+  safeString,
+  stoppedOutcome,
+} from '../executor.js';
+import type { AttemptOutput } from '../output.js';
+import { isResultPurged, RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
+import { signalName, signalNumber } from '../signals.js';
+import { toTraceVariables } from '../trace-variables.js';
+import { readValueFile, succeedWith } from '../value-file.js';
+import { exclusiveUnsupported, LEASE_VARIABLE, Watchdog } from '../watchdog.js';
+import { runBeside } from './command.js';
+import type { ExecUser } from './exec-user.js';
 import type {
   Isolation,
+  ProcessLauncher,
   Program,
   ProgramEvents,
   ProgramExit,
-  ProcessLauncher,
   StartFailure,
 } from './launcher.js';
-import { oomScoreAdjFor, type ResourceSample } from '../../resources/cgroups.js';
-import type { ExecUser } from './exec-user.js';
-import { getInitialFileLimit, readProcessKey } from '../../resources/processes.js';
-import { findPrograms } from './preflight.js';
 import { LauncherPool } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
-import { explainStartError, type StartError } from './start-error.js';
-import type { AttemptOutput } from '../output.js';
+import { findPrograms } from './preflight.js';
 import { ScratchDirectories } from './scratch.js';
 import { ScratchWatch } from './scratch-watch.js';
-import { signalName, signalNumber } from '../signals.js';
-import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { errorToOutcome } from '../errors.js';
-import { isResultPurged, RESULTS_FILE, toWorkflowVariables, writeResults } from '../results.js';
-import { readValueFile, succeedWith } from '../value-file.js';
-import { resolveRun } from '../../resources/resolve-run.js';
+import { explainStartError, type StartError } from './start-error.js';
 
 /** The only variables that programs inherit, so that the worker's secrets do not leak. */
 export const INHERITED_VARIABLES = [

@@ -1,5 +1,5 @@
-import type { ExecUser } from './exec-user.js';
 import type { ProgramOptions } from '../../../model/model.js';
+import type { ExecUser } from './exec-user.js';
 
 /** How to start the program of an attempt. */
 export interface Program {

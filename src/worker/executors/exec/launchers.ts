@@ -1,9 +1,9 @@
 import { isLinux } from '../../../../system/platform.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import { ProcessReaper } from './reaper.js';
 import type { Isolation, ProcessLauncher } from './launcher.js';
 import { ProcessGroup } from './process-group.js';
+import { ProcessReaper } from './reaper.js';
 import { Supervisor } from './supervisor.js';
 
 /** How many idle supervisors are kept for the next programs. Each is a small process. */

@@ -12,14 +12,14 @@ import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import {
   type CgroupController,
+  type CgroupPath,
   countOomKills,
   DEFAULT_MAX_PROCESSES,
-  readEffectiveLimit,
+  findOwnCgroup,
   maxTaskMemoryMiB,
   measureGroup,
   type ResourceSample,
-  findOwnCgroup,
-  type CgroupPath,
+  readEffectiveLimit,
   tryReadFile,
 } from '../../resources/cgroups.js';
 import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';

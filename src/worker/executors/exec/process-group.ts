@@ -4,10 +4,10 @@ import { constants } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
 import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
 import { maskDescriptors } from './descriptors.js';
-import type { ProcessReaper } from './reaper.js';
-import type { Program, ProgramEvents, ProcessLauncher } from './launcher.js';
-import { OutputPipes, type WriteEnds } from './output-pipes.js';
+import type { ProcessLauncher, Program, ProgramEvents } from './launcher.js';
 import { withNoNewPrivileges } from './no-new-privileges.js';
+import { OutputPipes, type WriteEnds } from './output-pipes.js';
+import type { ProcessReaper } from './reaper.js';
 import { parseStartFailure, toStartCommand } from './start-script.js';
 import { hasClaimedDescendants, listGroupRoots } from './stop-scope.js';
 

@@ -14,10 +14,10 @@ import { lstat, readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join, resolve } from 'node:path';
 import type { Logger } from '../../../shared/logger.js';
-import { maskDescriptors } from './descriptors.js';
-import type { ExecUser } from './exec-user.js';
 import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
+import { maskDescriptors } from './descriptors.js';
+import type { ExecUser } from './exec-user.js';
 
 /**
  * A shell script that removes the directory $0, including read-only subdirectories, unless

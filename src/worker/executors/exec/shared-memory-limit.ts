@@ -1,4 +1,4 @@
-import { countOomKills, findOwnCgroup, type CgroupPath } from '../../resources/cgroups.js';
+import { type CgroupPath, countOomKills, findOwnCgroup } from '../../resources/cgroups.js';
 import type { AttemptCgroup } from './limits.js';
 
 /** Kills that were counted while the same attempts ran. */

@@ -2,15 +2,15 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
 import type { Clock } from '../../../shared/clock.js';
+import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.js';
 import { readScript } from '../../shared/assets.js';
 import type {
   OutputStream,
+  ProcessLauncher,
   Program,
   ProgramEvents,
-  ProcessLauncher,
   StartPhase,
 } from './launcher.js';
-import { OWN_PROCESS_KEY, SUPERVISOR } from '../../resources/processes.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 
 /** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */

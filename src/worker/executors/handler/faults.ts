@@ -1,8 +1,8 @@
 import { inspect } from 'node:util';
 import { getProcessWide } from '../../../shared/process-wide.js';
-import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
 import { getLastTick } from '../../connection/thread.js';
+import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
 /**
  * An error that a handler throws outside of its promise would end the whole process, with every

@@ -1,16 +1,16 @@
 /** The entry point of a handler thread (threads.ts). Runs one attempt at a time. */
 import { parentPort, workerData } from 'node:worker_threads';
-import { describeHandlers } from './describe.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { systemClock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { describeThrown } from '../errors.js';
+import type { OutputStream } from '../exec/launcher.js';
 import type { ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
+import { AttemptOutput } from '../output.js';
+import { getCurrentOwner } from './code-owner.js';
+import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
-import type { OutputStream } from '../exec/launcher.js';
-import { AttemptOutput } from '../output.js';
-import { describeThrown } from '../errors.js';
-import { getCurrentOwner } from './code-owner.js';
 import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
 
 /** The longest timer in Node.js. The main thread enforces limits by terminating this one. */

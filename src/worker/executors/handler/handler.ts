@@ -1,7 +1,7 @@
-import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import { checkOptions } from '../../../client/check-options.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
-import type { Logger } from '../../../shared/logger.js';
+import { formatErrorChain } from '../../../model/error-text.js';
+import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
+import { EMPTY_MAP } from '../../../model/options/types.js';
 import {
   type AnySchema,
   type ErrorClass,
@@ -12,59 +12,8 @@ import {
   withInput,
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import {
-  asUnstarted,
-  type ExecutionOutcome,
-  codedFailure,
-  createOutcome,
-  type Executor,
-  type ExecutorHooks,
-  failure,
-  finishedAttempt,
-  type HistoryPort,
-  MAX_VALUE_BYTES,
-  type ResultReader,
-  type RunningAttempt,
-  mayRunToEnd,
-  type StopReason,
-  formatStopReason,
-  safeString,
-  withOutput,
-  stoppedOutcome,
-} from '../executor.js';
-import {
-  listVolumePaths,
-  type AttemptResources,
-  NO_ATTEMPT_RESOURCES,
-} from '../../resources/attempt-resources.js';
-import { SecretMask } from '../mask.js';
-import { abortAndWatch, peekReason } from './abort.js';
-import { checkHandlers } from './describe.js';
-import { isChild, withDetails } from './steps/failed-children.js';
-import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
-import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
-import { describeEnd, type HandlerEnd, type RunEnd } from './steps/calls.js';
-import { followsBackoff } from './steps/limiter-waits.js';
-import { Steps } from './steps/steps.js';
-import { isSuspension } from './steps/unanswered.js';
-import {
-  applyMiddleware,
-  getMiddleware,
-  NEXT_SETTLED,
-  ON_SUSPENDED,
-  type Suspendable,
-} from './middleware.js';
-import { type CodeOwner, runAs } from './code-owner.js';
-import {
-  describeThrown,
-  errorToOutcome,
-  StoppedError,
-  SuspendedError,
-  schemaErrors,
-} from '../errors.js';
-import { checkJsonLoss, isCollection } from './json-loss.js';
-import { collectResults, requireKept, streamResults } from '../results.js';
-import { formatErrorChain } from '../../../model/error-text.js';
+import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Logger } from '../../../shared/logger.js';
 import {
   decodeValue,
   encodeValue,
@@ -72,8 +21,59 @@ import {
   nestsDeeper,
   receivedBytes,
 } from '../../../shared/payload.js';
-import { EMPTY_MAP } from '../../../model/options/types.js';
+import {
+  type AttemptResources,
+  listVolumePaths,
+  NO_ATTEMPT_RESOURCES,
+} from '../../resources/attempt-resources.js';
+import {
+  describeThrown,
+  errorToOutcome,
+  StoppedError,
+  SuspendedError,
+  schemaErrors,
+} from '../errors.js';
+import {
+  asUnstarted,
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  finishedAttempt,
+  formatStopReason,
+  type HistoryPort,
+  MAX_VALUE_BYTES,
+  mayRunToEnd,
+  type ResultReader,
+  type RunningAttempt,
+  type StopReason,
+  safeString,
+  stoppedOutcome,
+  withOutput,
+} from '../executor.js';
+import { SecretMask } from '../mask.js';
+import { collectResults, requireKept, streamResults } from '../results.js';
+import { abortAndWatch, peekReason } from './abort.js';
+import { type CodeOwner, runAs } from './code-owner.js';
+import { checkHandlers } from './describe.js';
+import { checkJsonLoss, isCollection } from './json-loss.js';
+import {
+  applyMiddleware,
+  getMiddleware,
+  NEXT_SETTLED,
+  ON_SUSPENDED,
+  type Suspendable,
+} from './middleware.js';
 import { toProgressData } from './progress.js';
+import { describeEnd, type HandlerEnd, type RunEnd } from './steps/calls.js';
+import { isChild, withDetails } from './steps/failed-children.js';
+import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
+import { followsBackoff } from './steps/limiter-waits.js';
+import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
+import { Steps } from './steps/steps.js';
+import { isSuspension } from './steps/unanswered.js';
 
 /** The names of 0.3.0. They do not compile, but a handler in JavaScript would read undefined. */
 interface FormerNames {

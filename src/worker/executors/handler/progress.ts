@@ -1,5 +1,5 @@
-import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/model.js';
 import { findNonJson } from '../../../client/check-input.js';
+import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/model.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import { codedError } from '../errors.js';
 import { SecretMask } from '../mask.js';

@@ -1,28 +1,28 @@
 import type { Worker as Thread } from 'node:worker_threads';
-import type { HandlerInfo } from './describe.js';
+import type { ErrorReport } from '../../../model/error-text.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
-import { startThread } from '../../shared/assets.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
+import { startThread } from '../../shared/assets.js';
+import type { OutputStream } from '../exec/launcher.js';
 import {
   asUnstarted,
-  type ExecutionOutcome,
   createOutcome,
+  type ExecutionOutcome,
   type Executor,
+  type ExecutorHooks,
   failure,
   finishedAttempt,
-  type Reservation,
-  type ExecutorHooks,
   type HistoryPort,
+  type Reservation,
   type RunningAttempt,
   type StopReason,
   safeString,
-  withOutput,
   stoppedOutcome,
+  withOutput,
 } from '../executor.js';
-import type { OutputStream } from '../exec/launcher.js';
-import type { ErrorReport } from '../../../model/error-text.js';
+import type { HandlerInfo } from './describe.js';
 
 /** The messages to a handler thread and from it (handler-thread.ts). */
 export type ThreadCommand =

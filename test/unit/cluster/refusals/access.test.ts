@@ -1,11 +1,11 @@
-import t from '../../../exact-tap.js';
 import { MAX_TOKENS } from '../../../../src/model/access.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import { withOptions } from '../../../../src/model/spec.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { register } from '../helpers.js';
-import { job, putSchedule, putToken, stale, Story, times } from './story.js';
+import { job, putSchedule, putToken, Story, stale, times } from './story.js';
 
 const removeToken = (id: string): Command => ({ type: 'removeToken', id });
 const issue = (tokenId: string, key: string, renewsKey: string | null = null): Command => ({

@@ -1,8 +1,9 @@
 /** Ordered groups that halt at a failure. */
-import t from '../../../exact-tap.js';
+
 import { selectPurge } from '../../../../src/cluster/queries/retention.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
 import { NEWEST_VERSION, submit } from '../helpers.js';
 import {
   add,
@@ -14,8 +15,8 @@ import {
   job,
   putSchedule,
   retry,
-  setQueue,
   Story,
+  setQueue,
   trigger,
   withLinks,
   workflow,

@@ -1,4 +1,3 @@
-import t from '../../../exact-tap.js';
 import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.js';
 import {
   MAX_ENTRIES,
@@ -10,6 +9,7 @@ import {
 } from '../../../../src/model/history.js';
 import { epoch, taskId } from '../../../../src/model/ids.js';
 import type { SerializedValue } from '../../../../src/model/payload.js';
+import t from '../../../exact-tap.js';
 import { item, submit } from '../helpers.js';
 import {
   A,
@@ -21,8 +21,8 @@ import {
   job,
   type Options,
   PROGRAM,
-  setQueue,
   Story,
+  setQueue,
   times,
   verdict,
 } from './story.js';

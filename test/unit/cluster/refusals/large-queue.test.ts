@@ -1,6 +1,7 @@
 /** One queue cannot take the whole state from the others. */
-import t from '../../../exact-tap.js';
+
 import { FIRST_VERSION } from '../../../../src/model/versions.js';
+import t from '../../../exact-tap.js';
 import { bare, submit } from '../helpers.js';
 import {
   add,

@@ -1,7 +1,7 @@
-import t from '../../../exact-tap.js';
-import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
+import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
 import { withOptions } from '../../../../src/model/spec.js';
+import t from '../../../exact-tap.js';
 import { MOUNTS_V, program, putSchedule, putService, S, STATE_FULL, Story } from './story.js';
 
 const file = (

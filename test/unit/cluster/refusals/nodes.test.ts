@@ -1,11 +1,11 @@
-import t from '../../../exact-tap.js';
 import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
+import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId, session } from '../../../../src/model/ids.js';
-import { item, register, submit } from '../helpers.js';
-import { N, putToken, stale, Story, verdict } from './story.js';
-import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
 import { FIRST_VERSION } from '../../../../src/model/versions.js';
+import t from '../../../exact-tap.js';
+import { item, register, submit } from '../helpers.js';
+import { N, putToken, Story, stale, verdict } from './story.js';
 
 const SUPERSEDED = { code: 'sessionSuperseded', nodeId: 'n' } as const;
 

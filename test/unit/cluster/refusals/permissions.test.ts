@@ -1,5 +1,5 @@
-import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
+import t from '../../../exact-tap.js';
 import { submit } from '../helpers.js';
 import { cancel, job, N, PROGRAM, putSchedule, putService, Story, trigger } from './story.js';
 

@@ -1,7 +1,7 @@
-import t from '../../../exact-tap.js';
 import type { Command, ReportItem } from '../../../../src/model/command.js';
 import { MAX_HISTORY_BYTES } from '../../../../src/model/history.js';
 import { epoch, nodeId, taskId } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
 import { item, submit } from '../helpers.js';
 import { A, cancel, type Entry, putService, Story, stale, verdict } from './story.js';
 

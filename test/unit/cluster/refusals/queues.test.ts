@@ -1,11 +1,11 @@
-import t from '../../../exact-tap.js';
 import { MAX_PAUSES } from '../../../../src/cluster/commands/pause.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
 import { MAX_QUEUES } from '../../../../src/model/queue.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { submit } from '../helpers.js';
-import { A, add, job, setQueue, STATE_FULL, Story, times, withLinks, workflow } from './story.js';
+import { A, add, job, STATE_FULL, Story, setQueue, times, withLinks, workflow } from './story.js';
 
 t.test('the number of pauses is limited', async () => {
   const c = new Story();

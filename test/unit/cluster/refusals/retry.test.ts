@@ -1,9 +1,9 @@
-import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { RECORD_LOST } from '../../../../src/model/model.js';
 import { withOptions } from '../../../../src/model/spec.js';
 import { RETRY_GRACE_MS } from '../../../../src/model/workflow.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { submit } from '../helpers.js';
 import {
@@ -20,10 +20,10 @@ import {
   putSchedule,
   putService,
   retry,
-  setQueue,
   SKIPS_OVERLAP,
   STATE_FULL,
   Story,
+  setQueue,
   times,
   trigger,
   withLinks,

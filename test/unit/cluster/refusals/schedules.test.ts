@@ -1,7 +1,7 @@
-import t from '../../../exact-tap.js';
 import type { Command, CommandOf } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { Schedule } from '../../../../src/model/schedule.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { submit } from '../helpers.js';
 import {
@@ -12,11 +12,11 @@ import {
   putSchedule,
   retry,
   S,
-  setQueue,
   SKIPS_OVERLAP,
-  stale,
   STATE_FULL,
   Story,
+  setQueue,
+  stale,
   times,
   trigger,
 } from './story.js';

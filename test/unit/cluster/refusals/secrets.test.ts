@@ -1,6 +1,6 @@
-import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
 import { withOptions } from '../../../../src/model/spec.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { add, cancel, job, program, putService, Story, times } from './story.js';
 

@@ -1,8 +1,8 @@
-import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_SERVICES } from '../../../../src/model/service.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
-import { MOUNTS_V, program, putService, stale, STATE_FULL, Story, times } from './story.js';
+import { MOUNTS_V, program, putService, STATE_FULL, Story, stale, times } from './story.js';
 
 const conflict = (reason: RegExp) => ({ code: 'serviceConflict', reason }) as const;
 const scale = (id: string, replicas: number): Command => ({ type: 'scaleService', id, replicas });

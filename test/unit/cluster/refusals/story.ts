@@ -13,11 +13,11 @@ import type {
 import type { EntryWrite } from '../../../../src/model/history.js';
 import { nodeId, scheduleId, type TaskId, taskId } from '../../../../src/model/ids.js';
 import {
+  type FullSpec,
   type TaskLinks,
   type TaskTemplate,
   WORKFLOW_RUN,
   type WorkflowSpec,
-  type FullSpec,
 } from '../../../../src/model/model.js';
 import type { ScheduleSpec } from '../../../../src/model/schedule.js';
 import {

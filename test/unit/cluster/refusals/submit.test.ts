@@ -1,6 +1,6 @@
-import t from '../../../exact-tap.js';
 import type { Payload } from '../../../../src/model/payload.js';
 import { withOptions } from '../../../../src/model/spec.js';
+import t from '../../../exact-tap.js';
 import { handler, submit } from '../helpers.js';
 import {
   add,
@@ -10,9 +10,9 @@ import {
   deleteTask,
   job,
   PROGRAM,
-  setQueue,
   STATE_FULL,
   Story,
+  setQueue,
   withLinks,
   workflow,
 } from './story.js';

@@ -1,9 +1,9 @@
-import t from '../../../exact-tap.js';
 import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.js';
 import { epoch, taskId } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { item, submit } from '../helpers.js';
-import { A, assign, cancel, deleteTask, N, stale, STATE_FULL, Story, times } from './story.js';
+import { A, assign, cancel, deleteTask, N, STATE_FULL, Story, stale, times } from './story.js';
 
 const UNASSIGNED = { code: 'assigned', epochs: [0] } as const;
 const update = { type: 'updateTask', taskId: A, priority: 5 } as const;

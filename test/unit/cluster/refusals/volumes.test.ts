@@ -1,7 +1,7 @@
-import t from '../../../exact-tap.js';
 import type { Command } from '../../../../src/model/command.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
+import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { register, submit } from '../helpers.js';
 import {
@@ -17,8 +17,8 @@ import {
   putService,
   putToken,
   S,
-  stale,
   Story,
+  stale,
   times,
 } from './story.js';
 

@@ -1,7 +1,6 @@
 /** Sends hostile input to a leader and two followers by every way in, and restarts them. */
-import type { Test } from '../../../exact-tap.js';
+
 import { createTrust } from '../../../../src/client/trust.js';
-import { systemClock } from '../../../../src/shared/clock.js';
 import { liveRecords } from '../../../../src/cluster/state/dirty-set.js';
 import type { RunningManager } from '../../../../src/manager/manager.js';
 import { nodeId, session as toSession, taskId as toTaskId } from '../../../../src/model/ids.js';
@@ -10,10 +9,12 @@ import { type Contract, contracts } from '../../../../src/protocol/http.js';
 import { type RouteName, routes } from '../../../../src/protocol/routes.js';
 import { bearer } from '../../../../src/protocol/token.js';
 import { WORKER_ROUTES, type WorkerRoute } from '../../../../src/protocol/worker-messages.js';
+import { systemClock } from '../../../../src/shared/clock.js';
 import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
-import { seededRandom } from '../../../seeded-random.js';
-import { until } from '../process-helpers.js';
+import type { Test } from '../../../exact-tap.js';
+import { seededRandom } from '../../../support/seeded-random.js';
 import { startTlsCluster } from '../in-process.js';
+import { until } from '../process-helpers.js';
 import { HttpPort, type Input, type Port, type Reply, WebSocketPort } from './ports.js';
 import { addUnknownFields, HOSTILE, nested, type Schema, UNKNOWN_FIELD, Values } from './values.js';
 

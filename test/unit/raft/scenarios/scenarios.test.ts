@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../../exact-tap.js';
-import { packageRoot } from '../../../package-root.js';
+import { packageRoot } from '../../../support/package-root.js';
 import { play } from './stage.js';
 
 /**

@@ -9,14 +9,14 @@ import { messageWords } from '../../../model/words.js';
 import {
   type Disk,
   entry,
+  getText,
+  ix,
   Network,
   type Server,
   sid,
   type Transfer,
-  tm,
-  ix,
   text,
-  getText,
+  tm,
 } from '../network.js';
 
 /**

@@ -7,7 +7,7 @@ import { createListSource } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../reads.js';
 import { planCancel } from './cancel.js';
-import { BulkChange, parseBulkPosition, type Planner, type Position } from './change.js';
+import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
 import { planRetry } from './retry.js';
 import { Selection } from './selection.js';
 

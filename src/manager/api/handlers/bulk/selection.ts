@@ -1,7 +1,7 @@
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { Task, TaskState, FullTask } from '../../../../model/model.js';
+import type { FullTask, Task, TaskState } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
 import { fieldError } from '../../../../protocol/errors.js';

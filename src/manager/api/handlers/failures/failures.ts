@@ -1,6 +1,8 @@
+import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { type FailureView, failureView } from '../../../../cluster/queries/views.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
+import type { Run, Task } from '../../../../model/model.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
@@ -10,8 +12,6 @@ import { untilConsistent } from '../reads.js';
 import { taskFilter } from '../task-filter.js';
 import { describeFailure, getFingerprint, isRootFailure, withRetryCause } from './fingerprint.js';
 import { normalizeMessage } from './message.js';
-import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
-import type { Run, Task } from '../../../../model/model.js';
 
 /** The most tasks in one page. */
 const LIMIT = 1000;

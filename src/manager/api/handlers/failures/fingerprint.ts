@@ -6,13 +6,13 @@ import { formatErrorChain, omitStacks, summarizeError } from '../../../../model/
 import {
   type AttemptResult,
   NO_RESULT,
-  type Task,
   type SerializedError,
+  type Task,
 } from '../../../../model/model.js';
 import { getCause } from '../../../../model/workflow.js';
-import { findStatus, normalizeMessage } from './message.js';
-import { diagnose, type Frame, getLastLines, findUserFrame } from './program-output.js';
 import { inputOf, isBytes } from '../../../../shared/payload.js';
+import { findStatus, normalizeMessage } from './message.js';
+import { diagnose, type Frame, findUserFrame, getLastLines } from './program-output.js';
 
 export type FailedTask = Pick<
   TaskSnapshot,

@@ -1,7 +1,7 @@
 import { listTrouble } from '../../../../cluster/queries/trouble.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type Alert, compareAlerts, createAlert } from '../../../../model/alert.js';
 import { joinsNetwork } from '../../../../model/addresses.js';
+import { type Alert, compareAlerts, createAlert } from '../../../../model/alert.js';
 import { inScope, isWithin, type Scope } from '../../../../model/scope.js';
 import type { Overview, Throughput } from '../../../../protocol/schemas/overview.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -9,16 +9,16 @@ import { findDifferences } from '../../../shared/cluster-flags.js';
 import type { HandlersOptions } from '../options.js';
 import { toSummary } from '../services/views.js';
 import { computeImageVolumeAlerts } from './image-volume-alerts.js';
-import { computeFailingQueueAlerts, computeQueueAlerts } from './queue-alerts.js';
 import { computeMemoryAlerts } from './memory-alerts.js';
-import { computeScheduleAlerts } from './schedule-alerts.js';
-import { computeServiceAlerts } from './service-alerts.js';
 import { computeNodeProblemAlerts } from './node-alerts.js';
 import { computeProxyAlerts } from './proxy-alerts.js';
+import { computeFailingQueueAlerts, computeQueueAlerts } from './queue-alerts.js';
+import { computeScheduleAlerts } from './schedule-alerts.js';
+import { computeSecretAlerts } from './secret-alerts.js';
+import { computeServiceAlerts } from './service-alerts.js';
 import { computeSpreadAlerts } from './spread-alerts.js';
 import { computeUnschedulableAlerts } from './unschedulable-alerts.js';
 import { computeWorkflowAlerts } from './workflow-alerts.js';
-import { computeSecretAlerts } from './secret-alerts.js';
 
 const MAX_NAMED_NODES = 5;
 

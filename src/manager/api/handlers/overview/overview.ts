@@ -1,20 +1,20 @@
 import { countPrefetched } from '../../../../cluster/queries/prefetch.js';
-import { parsePortKind } from '../../../../model/service.js';
 import { countDevices } from '../../../../cluster/state/fit.js';
 import { isDegraded } from '../../../../cluster/state/health.js';
 import { isPaused } from '../../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import { isWithin, type Scope } from '../../../../model/scope.js';
+import { parsePortKind } from '../../../../model/service.js';
 import type { Overview } from '../../../../protocol/schemas/overview.js';
+import { NO_INPUT } from '../../../shared/calls.js';
 import { type ApiHandlers, implement } from '../../api.js';
 import { clusterView } from '../cluster.js';
-import { summarizeQueues } from './queue-summary.js';
 import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
 import { computeAlerts } from './alerts.js';
-import { NO_INPUT } from '../../../shared/calls.js';
-import { isWithin, type Scope } from '../../../../model/scope.js';
+import { summarizeQueues } from './queue-summary.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;

@@ -1,12 +1,12 @@
 import { findMostHeldGroup } from '../../../../cluster/queries/groups.js';
-import { isFull } from '../../../../model/queue.js';
+import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
 import { formatDuration } from '../../../../model/durations.js';
+import { isFull } from '../../../../model/queue.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
 import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
 import type { QueueView } from '../../../../protocol/schemas/queues.js';
-import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import type { Replica } from '../../../replica/replica.js';
 import { formatHalts } from '../../../leadership/queues/bottleneck.js';
+import type { Replica } from '../../../replica/replica.js';
 
 const MAX_NAMED_QUEUES = 3;
 

@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
 import type { Schedule } from '../../../../model/schedule.js';
 import { canSee, type Scope } from '../../../../model/scope.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
 
 const MAX_NAMED_SCHEDULES = 3;
 

@@ -5,10 +5,10 @@ import {
   type SlotGroup,
 } from '../../../../cluster/state/pack-header.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../../../model/alert.js';
 import { formatDuration } from '../../../../model/durations.js';
 import { canSee, inScope, type Scope } from '../../../../model/scope.js';
 import type { ClusterTime } from '../../../../model/time.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;

@@ -1,9 +1,8 @@
-import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
-import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkApplication } from '../../../../cluster/queries/applications.js';
+import { isUpToDate, pinSecrets } from '../../../../cluster/queries/secrets.js';
 import {
   findEligibleNodes,
   getInstanceLoad,
@@ -11,19 +10,26 @@ import {
   observeAll,
 } from '../../../../cluster/queries/services.js';
 import { scheduledTaskView } from '../../../../cluster/queries/views.js';
+import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
 import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { FileOrigin } from '../../../../model/application.js';
 import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
+import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import type { FullSpec } from '../../../../model/model.js';
 import { QUEUE_PATCH } from '../../../../model/options/queue.js';
+import type { PayloadHeader } from '../../../../model/payload.js';
+import { allows } from '../../../../model/permissions.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
+import { listSecretIds } from '../../../../model/secret.js';
 import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
+import { withOptions } from '../../../../model/spec.js';
+import { volumesOf } from '../../../../model/volume.js';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
-import { QuorateError, fieldError, nestError } from '../../../../protocol/errors.js';
+import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
 import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
@@ -32,42 +38,36 @@ import type {
   Manifest,
   ServiceDefinition,
 } from '../../../../protocol/schemas/services.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 import { describeMisfit, describeNodeShortage } from '../../../../scheduler/services/obstacles.js';
 import { fitInstances } from '../../../../scheduler/services/spread.js';
-import { measureJson } from '../../../shared/json-size.js';
-import { type Caller, outOfScope, permissionDenied } from '../../access/roles.js';
+import { decodeToJson, findHolders, isBytes } from '../../../../shared/payload.js';
 import type { Replica } from '../../../replica/replica.js';
+import { measureJson } from '../../../shared/json-size.js';
+import { ExpansionBudget } from '../../../shared/page-size.js';
+import { type Caller, outOfScope, permissionDenied } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
 import { requireSuccess, withCaller } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
+import { toError } from '../rejections.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedules.js';
 import { type ParsedService, parseService } from './definition.js';
 import { checkDependencies, createServiceFinder } from './dependencies.js';
-import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
-import { withHostWarnings } from './host-names.js';
-import { FileNames } from './names.js';
-import type { FoundService, ServiceFinder } from './run-config.js';
 import { diff, diffServices, keyFiles, SCHEDULE_SHAPE, SERVICE_SHAPE } from './diff.js';
-import { toError } from '../rejections.js';
-import { allows } from '../../../../model/permissions.js';
-import type { PayloadHeader } from '../../../../model/payload.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import { decodeToJson, findHolders, isBytes } from '../../../../shared/payload.js';
-import { ExpansionBudget } from '../../../shared/page-size.js';
-import { volumesOf } from '../../../../model/volume.js';
-import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
-import { withOptions } from '../../../../model/spec.js';
-import { createMountCheck } from './mount-writers.js';
-import { createWriterCheck } from './writers.js';
-import { describeMemoryLimit, describePorts, describeTag } from './notes.js';
-import { checkNewServiceId, checkSideEffects } from './rights.js';
-import { listSecretIds } from '../../../../model/secret.js';
 import { FileSecrets } from './file-secrets.js';
+import { withHostWarnings } from './host-names.js';
+import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
+import { createMountCheck } from './mount-writers.js';
+import { FileNames } from './names.js';
+import { describeMemoryLimit, describePorts, describeTag } from './notes.js';
 import { planRegistries } from './registries.js';
+import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { withRouteWarnings } from './routes.js';
+import type { FoundService, ServiceFinder } from './run-config.js';
 import { diffPins } from './secret-notes.js';
-import { pinSecrets, isUpToDate } from '../../../../cluster/queries/secrets.js';
+import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
+import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];
 

@@ -1,30 +1,8 @@
-import { toVolumeVariable } from '../../../../model/volume.js';
-import { toLocalName } from '../../../../model/application.js';
-import { optionsOf } from '../../../../model/spec.js';
-import { requireSize } from '../../../shared/json-size.js';
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
+import { toLocalName } from '../../../../model/application.js';
 import type { TaskId } from '../../../../model/ids.js';
 import { TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
-import { inScope } from '../../../../model/scope.js';
-import {
-  findDefaultPort,
-  findSingleWriterData,
-  hasPermissions,
-  type HealthCheck,
-  type InstanceTemplate,
-  isReachable,
-  type Port,
-  type Service,
-  type ServiceSettings,
-} from '../../../../model/service.js';
-import { QuorateError, fieldError } from '../../../../protocol/errors.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
-import { parseBytes } from '../../../../protocol/sizes.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
-import { toTaskSpec, validateTask } from '../submit.js';
-import { parseOptions } from '../task-options.js';
+import { CONTAINER_ROWS } from '../../../../model/options/run.js';
 import {
   CHECK_ROWS,
   INSTANCE_PROGRAM_ROWS,
@@ -32,18 +10,40 @@ import {
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
 } from '../../../../model/options/service.js';
-import { CONTAINER_ROWS } from '../../../../model/options/run.js';
-import { didYouMean } from '../../../../protocol/nearest.js';
+import { inScope } from '../../../../model/scope.js';
 import {
-  parseReferences,
-  type ServiceFinder,
+  findDefaultPort,
+  findSingleWriterData,
+  type HealthCheck,
+  hasPermissions,
+  type InstanceTemplate,
+  isReachable,
+  type Port,
+  type Service,
+  type ServiceSettings,
+} from '../../../../model/service.js';
+import { optionsOf } from '../../../../model/spec.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
+import { toVolumeVariable } from '../../../../model/volume.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
+import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
+import { parseBytes } from '../../../../protocol/sizes.js';
+import type { Replica } from '../../../replica/replica.js';
+import { requireSize } from '../../../shared/json-size.js';
+import type { Caller } from '../../access/roles.js';
+import { formatTooEarly } from '../errors.js';
+import { toTaskSpec, validateTask } from '../submit.js';
+import { parseOptions } from '../task-options.js';
+import { checkRoute } from './routes.js';
+import {
   omitPortVariables,
+  parseReferences,
   parseRunConfig,
+  type ServiceFinder,
   toConfigFields,
 } from './run-config.js';
-import { checkRoute } from './routes.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
-import { formatTooEarly } from '../errors.js';
 
 /* Converts between the definition of a service in a request, and what is stored. */
 

@@ -1,6 +1,7 @@
 import { isSame } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { formatExactDuration } from '../../../../model/durations.js';
+import { RawNumber } from '../../../../model/json-numbers.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../../../model/options/run.js';
 import { SCHEDULE_ROWS } from '../../../../model/options/schedule.js';
 import {
@@ -9,7 +10,6 @@ import {
   SERVICE_ROWS,
 } from '../../../../model/options/service.js';
 import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js';
-import { RawNumber } from '../../../../model/json-numbers.js';
 import type { ApplyResult, ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { findDerived, type ParsedService, toDefinition } from './definition.js';
 

@@ -1,10 +1,10 @@
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { toLocalName } from '../../../../model/application.js';
-import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
 import {
   findAddresses,
   worksOnEveryNode,
 } from '../../../../cluster/queries/private-dependencies.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { toLocalName } from '../../../../model/application.js';
+import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
 
 type Change = ApplyResult['changes'][number];
 

@@ -1,13 +1,13 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { RegistryChange } from '../../../../model/command.js';
 import { allows } from '../../../../model/permissions.js';
-import { toSecretId, toSecretName, MAX_REGISTRIES } from '../../../../model/secret.js';
+import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../../../model/secret.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { getRegistry } from '../../../../protocol/image-name.js';
 import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
-import { diff } from './diff.js';
 import { getActor } from '../outcomes.js';
+import { diff } from './diff.js';
 
 type Login = NonNullable<Manifest['registries']>[string];
 

@@ -1,15 +1,15 @@
-import { findOutOfScope, inScope } from '../../../../model/scope.js';
-import { type Service, type ServiceVersion, toInstanceSpec } from '../../../../model/service.js';
-import type { Replica } from '../../../replica/replica.js';
-import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
-import { serviceNotFound } from '../errors.js';
-import { checkRoute } from './routes.js';
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { CommandOf } from '../../../../model/command.js';
 import { allows } from '../../../../model/permissions.js';
+import { findOutOfScope, inScope } from '../../../../model/scope.js';
+import { type Service, type ServiceVersion, toInstanceSpec } from '../../../../model/service.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { Replica } from '../../../replica/replica.js';
+import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
+import { serviceNotFound } from '../errors.js';
+import { checkRoute } from './routes.js';
 
 /** Throws serviceNotFound also for the service of another team. */
 export function requireVisibleService(

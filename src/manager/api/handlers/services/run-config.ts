@@ -1,8 +1,10 @@
 /** The secret variables, files and references in the definition of a service. */
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { ServiceReference } from '../../../../model/addresses.js';
+import { listTmpfsTargets } from '../../../../model/options/engine.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import { fillReferences } from '../../../../model/parameters.js';
+import { toSecretName } from '../../../../model/secret.js';
 import {
   type FilePermissions,
   type InstanceFile,
@@ -14,8 +16,6 @@ import {
 import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
-import { listTmpfsTargets } from '../../../../model/options/engine.js';
-import { toSecretName } from '../../../../model/secret.js';
 
 const MAX_FILES_BYTES = 128 << 10;
 /** There is no fourth digit, because a file must not give anybody the rights of its owner. */

@@ -1,4 +1,3 @@
-import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import {
   countDesired,
   getRestartTime,
@@ -9,11 +8,13 @@ import {
 } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { toWallTime } from '../../../../model/dates.js';
+import { summarizeError } from '../../../../model/error-text.js';
+import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import {
   getVersion,
+  type Instance,
   type InstanceFailure,
   type InstanceStatus,
-  type Instance,
   isReachable,
   isRollingOut,
   type Service,
@@ -25,7 +26,6 @@ import type {
   ServiceSummary,
   ServiceView,
 } from '../../../../protocol/schemas/services.js';
-import { summarizeError } from '../../../../model/error-text.js';
 import { findObstacle } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';

@@ -1,6 +1,6 @@
 import { findEndedBy } from '../../../../cluster/queries/ended-by.js';
-import { listMembers } from '../../../../cluster/queries/workflows.js';
 import { MAX_PURGED_TASKS } from '../../../../cluster/queries/retention.js';
+import { listMembers } from '../../../../cluster/queries/workflows.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
@@ -8,7 +8,7 @@ import { canSee } from '../../../../model/scope.js';
 import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
-import { withCaller, proposeOrThrow } from '../outcomes.js';
+import { proposeOrThrow, withCaller } from '../outcomes.js';
 
 /** What the API does, a batch at a time, to finished tasks that the state has no index for. */
 

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
+import { getStepKey } from '../../../../cluster/queries/history.js';
 import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { TaskTemplate } from '../../../../model/model.js';
 import { findOutOfScope } from '../../../../model/scope.js';
@@ -10,7 +11,6 @@ import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { ANONYMOUS, type Caller } from '../../access/roles.js';
 import type { SubmitDeps } from '../submit.js';
 import { toWorkflowSpec } from './workflow-spec.js';
-import { getStepKey } from '../../../../cluster/queries/history.js';
 
 /** The workflow of the children, as the parent's submitter would have submitted it. */
 export async function toChildren(

@@ -1,5 +1,3 @@
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
-import type { Clock } from '../../../../shared/clock.js';
 import { collapse } from '../../../../cluster/queries/workflow-stages.js';
 import {
   countActiveMembers,
@@ -9,9 +7,11 @@ import {
   type Reader,
   workflowView,
 } from '../../../../cluster/queries/workflows.js';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { toWallTime } from '../../../../model/dates.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Condition, Task, WorkflowSpec } from '../../../../model/model.js';
+import type { PendingReason } from '../../../../model/queue.js';
 import {
   getGraphMaxAge,
   type MemberState,
@@ -19,8 +19,8 @@ import {
   workflowSize,
 } from '../../../../model/workflow.js';
 import type { WorkflowGraph, WorkflowStage } from '../../../../protocol/schemas/workflows.js';
+import type { Clock } from '../../../../shared/clock.js';
 import type { ListSource } from '../list-tasks.js';
-import type { PendingReason } from '../../../../model/queue.js';
 
 const MAX_CACHED_GRAPHS = 16;
 /** The longest time without a pause for other work. */

@@ -1,21 +1,21 @@
 import { findResumable } from '../../../../cluster/commands/history/write.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
-import { taskId } from '../../../../model/ids.js';
-import type { TaskTemplate } from '../../../../model/model.js';
-import type { SerializedValue } from '../../../../model/payload.js';
 import {
   type EntryWrite,
   HISTORY_LIMITS,
   type HistoryWrite,
   MAX_HISTORY_BYTES,
 } from '../../../../model/history.js';
+import { taskId } from '../../../../model/ids.js';
+import type { TaskTemplate } from '../../../../model/model.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
-import type { SubmitDeps } from '../submit.js';
 import { measureValue } from '../../../shared/value-size.js';
+import type { SubmitDeps } from '../submit.js';
 import { toChildren } from './children.js';
 
 type Item = ReportsBody['items'][number];

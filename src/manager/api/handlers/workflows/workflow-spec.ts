@@ -1,9 +1,11 @@
-import { withOptions } from '../../../../model/spec.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { scopedKey } from '../../../../cluster/state/unique-keys.js';
+import type { Rejection } from '../../../../model/command.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { ParameterValues, FullSpec } from '../../../../model/model.js';
+import type { FullSpec, ParameterValues } from '../../../../model/model.js';
+import { TASK_ROWS } from '../../../../model/options/task.js';
 import { sortedKeys } from '../../../../model/options/types.js';
+import { withOptions } from '../../../../model/spec.js';
 import {
   dependencyId,
   MAX_ARRAY_SIZE,
@@ -13,15 +15,18 @@ import {
   withId,
 } from '../../../../model/workflow.js';
 import {
-  QuorateError,
   type FieldPath,
   type FieldProblem,
   formatFieldProblem,
   fromProblem,
   nestError,
+  QuorateError,
 } from '../../../../protocol/errors.js';
+import { didYouMean } from '../../../../protocol/nearest.js';
 import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
 import type { Caller } from '../../access/roles.js';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
+import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../task-options.js';
 import {
   countElements,
   countOrderedWork,
@@ -34,11 +39,6 @@ import {
   validateOrderedWork,
 } from './links.js';
 import { fillKey } from './parameters.js';
-import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
-import { TASK_ROWS } from '../../../../model/options/task.js';
-import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../task-options.js';
-import { didYouMean } from '../../../../protocol/nearest.js';
-import type { Rejection } from '../../../../model/command.js';
 
 /** Other work runs after this many tasks. */
 const SLICE_TASKS = 500;

@@ -1,4 +1,4 @@
-import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
+import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import {
   countActiveMembers,
@@ -8,19 +8,22 @@ import {
   memberView,
   workflowView,
 } from '../../../../cluster/queries/workflows.js';
+import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { taskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
-import { canSee } from '../../../../model/scope.js';
 import { getCombination } from '../../../../model/parameters.js';
-import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { readValue } from '../../../../model/payload.js';
+import { findDenial } from '../../../../model/permissions.js';
+import { canSee } from '../../../../model/scope.js';
+import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
+import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
 import { measureView } from '../../../shared/page-size.js';
 import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
-import { formatCursor, parsePosition, parseCursor } from '../cursors.js';
+import { formatCursor, parseCursor, parsePosition } from '../cursors.js';
 import { createListSource, readTaskPage } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { DEFAULT_PAGE_SIZE, untilConsistent } from '../reads.js';
@@ -30,10 +33,7 @@ import { TaskIds } from '../task-ids.js';
 import { requireDuration } from '../task-options.js';
 import { requireAttempt } from '../workers.js';
 import { WorkflowGraphs } from './graphs.js';
-import { toWorkflowSpec, locateRejection } from './workflow-spec.js';
-import { findDenial } from '../../../../model/permissions.js';
-import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
-import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
+import { locateRejection, toWorkflowSpec } from './workflow-spec.js';
 
 const MAX_RESULTS = 1000;
 const MAX_PAGE_BYTES = 1 << 20;

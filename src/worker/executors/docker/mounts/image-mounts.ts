@@ -5,19 +5,19 @@ import { dirname, join, posix } from 'node:path';
 import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js';
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
-import { markOwned } from '../../../resources/volume-store.js';
+import { MAX_VOLUMES } from '../../../../model/volume.js';
 import type { UserIds } from '../../../resources/attempt-resources.js';
+import { markOwned } from '../../../resources/volume-store.js';
 import { DockerApiError } from '../client.js';
+import { type ContainerPolicy, PolicyError } from '../policy.js';
 import {
-  copyImageFiles,
   type CopyResult,
+  copyImageFiles,
   type ImageSource,
   isEmptyForEngine,
 } from './image-files.js';
 import { type LateMounts, prepareLateMounts } from './late-mounts.js';
-import { type ContainerPolicy, PolicyError } from '../policy.js';
 import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.js';
-import { MAX_VOLUMES } from '../../../../model/volume.js';
 
 export interface ImageMountOptions extends ImageSource {
   readonly image: string;

@@ -3,8 +3,8 @@ import { join, relative } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
 import type { DockerClient } from '../client.js';
-import { HELPER_TARGET } from './image-files.js';
 import { findUser } from '../results-archive.js';
+import { HELPER_TARGET } from './image-files.js';
 import { createParents } from './volume-files.js';
 
 /**

@@ -1,7 +1,7 @@
 import { realpath, stat } from 'node:fs/promises';
 import type { Mount } from '../../../../model/model.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { findConflict, withParents, type WriteAccess } from '../../../resources/directories.js';
+import { findConflict, type WriteAccess, withParents } from '../../../resources/directories.js';
 import type { DockerClient } from '../client.js';
 
 /** The label with the WriteAccess list of a container, which every worker on the engine reads. */

@@ -1,15 +1,15 @@
 import { createHash } from 'node:crypto';
 import type { ApplicationHosts } from '../../../../model/addresses.js';
+import type { ContainerRun } from '../../../../model/model.js';
+import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
+import type { InstanceOptions } from '../../../../model/service.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { type ContainerSummary, DockerApiError, type DockerClient } from '../client.js';
+import { PolicyError } from '../policy.js';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
-import { PolicyError } from '../policy.js';
 import { type NetworkUse, ServiceAddresses } from './service-addresses.js';
 import { getFirstHost, getLowerHalf, getMiddle } from './subnets.js';
-import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
-import type { ContainerRun } from '../../../../model/model.js';
-import type { InstanceOptions } from '../../../../model/service.js';
 
 /** On a network, the name of its application. */
 const APPLICATION_LABEL = 'quorate.application';

@@ -1,4 +1,5 @@
 import type { ContainerSummary } from '../client.js';
+import { AddressMoves } from './address-moves.js';
 import {
   changeAddress,
   findNamespaces,
@@ -6,7 +7,6 @@ import {
   type NetworkNamespace,
 } from './namespaces.js';
 import { chooseAddress, isInUpperHalf, sortAddresses } from './subnets.js';
-import { AddressMoves } from './address-moves.js';
 
 /** On a container, the IP address that its worker has chosen, or nothing. */
 export const ADDRESS_LABEL = 'quorate.address';

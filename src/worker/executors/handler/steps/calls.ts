@@ -1,11 +1,11 @@
 /** The types and small functions that the parts of a run share. */
 import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
-import type { Clock } from '../../../../shared/clock.js';
-import type { SerializedValue } from '../../../../model/payload.js';
 import type { HistoryWrite, SuspendRequest } from '../../../../model/history.js';
-import { encodeValue } from '../../../../shared/payload.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import type { ErrorClass, StepContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import type { Clock } from '../../../../shared/clock.js';
+import { encodeValue } from '../../../../shared/payload.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
 import { codedError, NonRetryableError, readProperty, type StoppedError } from '../../errors.js';
 import { type HistoryPort, type StopReason, safeString } from '../../executor.js';

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { SerializedValue } from '../../../../model/payload.js';
 import type { CheckpointValue } from '../../../../model/history.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import type { Note, Replay } from './replay.js';
 
 type Payload = SerializedValue | null;

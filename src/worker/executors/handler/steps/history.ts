@@ -1,4 +1,3 @@
-import { type Clock, sleep } from '../../../../shared/clock.js';
 import {
   type CheckpointValue,
   type EntryWrite,
@@ -7,6 +6,7 @@ import {
   MAX_WRITE_ENTRIES,
 } from '../../../../model/history.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
+import { type Clock, sleep } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
 import type { HistoryPort } from '../../executor.js';
 

@@ -33,8 +33,8 @@
  * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md#one-history.
  */
 
-import type { SerializedValue } from '../../../../model/payload.js';
 import type { HistoryEntry } from '../../../../model/history.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
 import type { StoredPart } from './stored-values.js';

@@ -3,14 +3,14 @@ import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkJsonInput } from '../../../../client/check-input.js';
 import { parseDurationOption } from '../../../../client/duration.js';
-import { checkJsonLoss } from '../json-loss.js';
-import type { SerializedValue } from '../../../../model/payload.js';
 import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
-import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
+import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
 import { codedError, isError } from '../../errors.js';
 import type { SecretMask } from '../../mask.js';
+import { checkJsonLoss } from '../json-loss.js';
 import { splitValue } from './stored-values.js';
 
 /** One value, or the children of one call, must fit into a report. */

@@ -38,15 +38,15 @@
 
 import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
-import type { SerializedValue } from '../../../../model/payload.js';
 import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/history.js';
-import { decodeValue } from '../../../../shared/payload.js';
+import type { SerializedValue } from '../../../../model/payload.js';
 import type {
   ChildTask,
   HandlerContext,
   StepContext,
   StepOptions,
 } from '../../../../protocol/handlers.js';
+import { decodeValue } from '../../../../shared/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { type StopReason, safeString, stoppedState } from '../../executor.js';
 import { SecretMask } from '../../mask.js';

@@ -1,0 +1,125 @@
+/**
+ * The command `assign`, which gives pending tasks to nodes. The scheduler plans the pairs on the
+ * leader, and every manager checks each pair again here, because the state may have changed between
+ * the plan and its commit. An assignment is stored in its task: the task's status names the node and
+ * the epoch. Each node also lists its tasks in `assigned`, which is rebuilt after a restart.
+ */
+
+import { hasHistory, MAX_RETAINED_ATTEMPTS } from '../../model/attempts.js';
+import type { AssignedPair, Outcome } from '../../model/command.js';
+import { type Epoch, epoch } from '../../model/ids.js';
+import { type Attempt, NEW_ATTEMPT } from '../../model/model.js';
+import { addTo } from '../../model/multimap.js';
+import { hasRule } from '../../model/versions.js';
+import { excludesNode } from '../queries/avoid.js';
+import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../queries/prefetch.js';
+import { changeTask } from '../state/change-task.js';
+import { isOverdue } from '../state/deadlines.js';
+import { addUsage, canColocate, canPlace } from '../state/fit.js';
+import { updateKeptRoom } from '../state/kept-room.js';
+import { dequeue, waitsSinceMs } from '../state/queue.js';
+import { addQueueUsage, chargeRateLimits } from '../state/queues/queue-table.js';
+import { findStartBlocker } from '../state/queues/start-blockers.js';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
+import { settleLinkedTasks } from '../state/unique-keys.js';
+import { recordStart } from './health.js';
+
+import { endPrefetch, markInProgress } from './tasks.js';
+
+/**
+ * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch 0.
+ * After an ordinary pair has been refused, all later prefetched pairs are refused too. Otherwise a
+ * prefetched mail could start before an urgent task that was planned first.
+ */
+export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
+  const { state } = context;
+  // Tasks that this batch has released get their turns first, as if the batch had ended here.
+  if (settleLinkedTasks(state)) context.placeable = true;
+  const epochs: Epoch[] = [];
+  let mayPrefetch = true;
+  for (const pair of pairs) {
+    const task = state.tasks.get(pair.taskId);
+    const node = state.nodes.get(pair.nodeId);
+    const isPrefetched = pair.prefetched === true && hasRule(state, 'prefetching');
+    if (task?.status.state !== 'pending') epochs.push(epoch(0));
+    else if (node && (mayPrefetch || !isPrefetched) && canAssign(state, task, node, isPrefetched))
+      epochs.push(assignOne(context, task, node, isPrefetched));
+    else {
+      if (!isPrefetched) mayPrefetch = false;
+      epochs.push(epoch(0));
+    }
+  }
+  return { code: 'assigned', epochs };
+}
+
+const canAssign = (
+  state: ClusterState,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): boolean =>
+  findStartBlocker(state, task, state.nowMs) === null &&
+  (isPrefetched
+    ? isPrefetchable(state, task, state.nowMs) &&
+      acceptsPrefetched(state, node) &&
+      canPrefetchOn(node, task.schedulingClass, node)
+    : canPlace(node, task.schedulingClass)) &&
+  !excludesNode(state, task, node) &&
+  canColocate(state, node, task) &&
+  !isOverdue(task, state.nowMs);
+
+function assignOne(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): Epoch {
+  const { state } = context;
+  recordStart(context, task, node);
+  const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
+  dequeue(state.queues, task);
+  state.epoch = epoch(state.epoch + 1);
+  const { attempts } = task.status;
+  const attempt: Attempt = {
+    ...NEW_ATTEMPT,
+    attempt: task.status.attempt + 1,
+    epoch: state.epoch,
+    nodeId: node.id,
+    assignedAt: state.nowMs,
+  };
+  changeTask(context, task, {
+    state: 'assigned',
+    attempt: attempt.attempt,
+    epoch: state.epoch,
+    nodeId: node.id,
+    backoffUntil: 0,
+    suspension: null,
+    prefetch: isPrefetched ? 'waiting' : endPrefetch(task, null),
+    attempts:
+      attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
+  });
+  if (hasHistory(task)) markInProgress(context, task);
+  // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
+  if (node.assigned.size === 0) node.assigned = new Map();
+  node.assigned.set(task.id, task);
+  if (task.options.preemptible) addTo(state.preemptible, task.options.priority, task);
+  addUsage(node, task.schedulingClass, 1);
+  addQueueUsage(state.queues, task, 1);
+  chargeRateLimits(state, task);
+  state.queues.observer?.nodeChanged(node);
+  if (task.options.kind === 'instance') {
+    updateKeptRoom(state, node.id);
+    state.queues.observer?.exclusionsChanged();
+    context.placeable = true;
+  }
+  context.events.push({
+    type: 'assigned',
+    kind: task.options.kind,
+    nodeId: node.id,
+    taskId: task.id,
+    epoch: state.epoch,
+    queue: task.schedulingClass.queue,
+    waitedMs,
+  });
+  return state.epoch;
+}

@@ -1,0 +1,215 @@
+/**
+ * Calls the cluster's API through the machines, so that SSH access is all that a user needs.
+ *
+ * Each manager keeps a console key in its data directory: an admin token that only this manager
+ * accepts, until it restarts. A run reads those keys, finds the leader, and calls the leader with
+ * its own key. So reading the state of the cluster creates no token and changes nothing.
+ */
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Server } from 'node:net';
+import { createHttpTransport, download } from '../client/http-call.js';
+import { fromProblem, QuorateError } from '../protocol/errors.js';
+import type { RequestInput, ResponseOf } from '../protocol/http.js';
+import type { RouteName } from '../protocol/routes.js';
+import type { ClusterView } from '../protocol/schemas/cluster.js';
+import { parseToken } from '../protocol/token.js';
+import type { RequestResult } from '../protocol/transport.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import { readContexts } from '../terminal/contexts.js';
+import type { RunningTask } from './describe.js';
+import type { ClusterFacts, Members, NodeFacts } from './facts.js';
+import type { Host } from './host.js';
+import { API_PORT, runsManager } from './layout.js';
+
+const REQUEST_MS = 10_000;
+/** A call is repeated for this long while the cluster has no leader. */
+const ELECTION_MS = 30_000;
+const RETRY_MS = 300;
+const PAGE_SIZE = 1000;
+
+type Input<Name extends RouteName> = Partial<RequestInput<Name>>;
+
+/** A manager, and a token that it accepts. */
+interface Access {
+  readonly url: string;
+  readonly token: string;
+}
+
+/** A local port for a manager's API. It also works where sshd forbids the forwarding of ports. */
+async function openRelay({ shell, machine }: Host): Promise<Server> {
+  const script = `exec 3<>/dev/tcp/${machine.address}/${API_PORT}
+cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
+  const server = createServer((socket) => {
+    const session = shell.open(script);
+    socket.on('error', () => {}).on('close', () => session.stdin.end());
+    socket.pipe(session.stdin);
+    session.stdout.pipe(socket);
+  });
+  await once(server.listen(0, '127.0.0.1').unref(), 'listening');
+  return server;
+}
+
+export class ClusterApi {
+  readonly #hosts: readonly Host[];
+  /** The names of all machines that were reached, including the workers. */
+  readonly #names: ReadonlySet<string>;
+  readonly #relays = new Map<Host, Promise<Server>>();
+  readonly #transports = new Map<string, ReturnType<typeof createHttpTransport>>();
+  #access: Access | null = null;
+
+  constructor(hosts: readonly Host[]) {
+    this.#names = new Set(hosts.map(({ machine }) => machine.name));
+    this.#hosts = hosts.filter(({ machine }) => runsManager(machine));
+  }
+
+  /** The cluster as this machine's manager sees it, or null if that manager does not answer. */
+  async askManager(host: Host): Promise<{ view: ClusterView; accesses: Access[] } | null> {
+    const tokens = await host.readTokens().catch(() => []);
+    if (tokens.length === 0) return null;
+    const relay = this.#relays.get(host) ?? openRelay(host);
+    this.#relays.set(host, relay);
+    const { port } = (await relay).address() as AddressInfo;
+    const accesses = tokens.map((token) => ({ url: `https://127.0.0.1:${port}`, token }));
+    const result = await this.#send(accesses[0] as Access, 'getCluster', {});
+    return result.kind === 'ok' ? { view: result.response, accesses } : null;
+  }
+
+  /** Finds a way to the leader. Otherwise it returns what the managers know. */
+  async #findLeader(): Promise<Access | Exclude<ClusterFacts, { kind: 'led' }>> {
+    if (this.#access !== null) return this.#access;
+    const answers = (await Promise.all(this.#hosts.map((host) => this.askManager(host))))
+      .filter((answer) => answer !== null)
+      .sort((a, b) => b.view.term - a.view.term || b.view.commit - a.view.commit);
+    const [newest] = answers;
+    if (newest === undefined) return { kind: 'leaderless', voters: null };
+    const { managers, leader } = newest.view;
+    const own = answers.find(
+      ({ view }) => view.role === 'leader' && view.term === newest.view.term,
+    );
+    // If the leader's machine is out of reach, a follower passes on a token of the whole cluster.
+    const [console] = newest.accesses as [Access];
+    const logins = Object.values(readContexts().contexts)
+      .map(({ token }) => ({ url: console.url, token: token ?? '' }))
+      .filter(({ token }) => parseToken(token)?.cluster === parseToken(console.token)?.cluster);
+    const others = [...answers.flatMap(({ accesses }) => accesses.slice(1)), ...logins];
+    for (const access of own?.accesses ?? (leader === null ? [] : others))
+      if ((await this.#send(access, 'listTokens', {})).kind === 'ok') {
+        this.#access = access;
+        return access;
+      }
+    const name = managers.find(({ serverId }) => serverId === leader)?.name;
+    if (name !== undefined && !this.#hosts.some(({ machine }) => machine.name === name))
+      return { kind: 'closed', leader: name };
+    const voters = managers.filter(({ role }) => !['learner', 'expected'].includes(role));
+    return { kind: 'leaderless', voters: [...new Set(voters.map((voter) => voter.name))] };
+  }
+
+  #send<Name extends RouteName>({ url, token }: Access, name: Name, input: Input<Name>) {
+    const transport = this.#transports.get(token) ?? createHttpTransport({ token });
+    this.#transports.set(token, transport);
+    const request = { params: {}, query: {}, body: null, ...input } as RequestInput<Name>;
+    return transport.call(url, name, request, { timeoutMs: REQUEST_MS });
+  }
+
+  /** Calls the leader, and repeats the call after an election. Rejects with a QuorateError. */
+  async call<Name extends RouteName>(
+    name: Name,
+    input: Input<Name> = {},
+    patienceMs = ELECTION_MS,
+  ): Promise<ResponseOf<Name>> {
+    const deadlineAt = systemClock.nowMs() + patienceMs;
+    for (;;) {
+      const access = await this.#findLeader();
+      const result: RequestResult<Name> | null =
+        'url' in access ? await this.#send(access, name, input) : null;
+      if (result?.kind === 'ok') return result.response;
+      // 401 means that the leader has changed or restarted, so that another key is needed.
+      if (result?.kind === 'rejected' && ![401, 429, 503, 504].includes(result.problem.status))
+        throw fromProblem(result.problem);
+      this.#access = null;
+      if (systemClock.nowMs() >= deadlineAt)
+        throw new QuorateError(
+          'noLeader',
+          'The cluster has no leader that answers. Run the command again to continue.',
+        );
+      await sleep(systemClock, RETRY_MS);
+    }
+  }
+
+  /** Whether the cluster accepts this token as that of an admin. */
+  async isAdmin(token: string): Promise<boolean> {
+    const access = await this.#findLeader();
+    return (
+      'url' in access && (await this.#send({ ...access, token }, 'listTokens', {})).kind === 'ok'
+    );
+  }
+
+  async readFacts(): Promise<ClusterFacts> {
+    this.#access = null;
+    const access = await this.#findLeader();
+    if (!('url' in access)) return access;
+    const { clusterId, clusterVersion } = await this.call('getCluster');
+    const { managers } = await this.call('listManagers');
+    const { volumes } = await this.call('listVolumes');
+    const { services } = await this.call('listServices');
+    // A worker that runs as the instance `shop.mails:7` serves the node `shop.mails-7`. Such a node
+    // belongs to its service, so the user must not be told that the file omits it.
+    const isInstance = ({ id }: NodeFacts): boolean =>
+      services.some((service) => service.id === /^(.+)-\d+$/.exec(id)?.[1]) && !this.#names.has(id);
+    const nodes: NodeFacts[] = [];
+    for (let cursor: string | null | undefined; cursor !== null; ) {
+      const page: ResponseOf<'listNodes'> = await this.call('listNodes', {
+        query: cursor === undefined ? {} : { cursor },
+      });
+      nodes.push(...page.nodes.filter((node) => !isInstance(node)));
+      cursor = page.cursor ?? null;
+    }
+    return { kind: 'led', id: clusterId, version: clusterVersion, managers, nodes, volumes };
+  }
+
+  /** All managers and the node of this name, or null if no leader answers right now. */
+  async readMembers(name: string): Promise<Members | null> {
+    try {
+      const { managers } = await this.call('listManagers', {}, 0);
+      const node = await this.call('getNode', { params: { id: name } }, 0).catch(
+        ignore('nodeNotFound'),
+      );
+      return { managers, nodes: node === null ? [] : [node] };
+    } catch (error) {
+      return ignore('noLeader')(error);
+    }
+  }
+
+  /** At most a page of the jobs, and a page of the instances, that run on this node. */
+  async listRunning(nodeId: string): Promise<RunningTask[]> {
+    const tasks: RunningTask[] = [];
+    for (const kind of ['job', 'instance'] as const) {
+      const query = { nodeId, kind, state: 'running', limit: PAGE_SIZE } as const;
+      tasks.push(...((await this.call('listTasks', { query })).tasks as RunningTask[]));
+    }
+    return tasks;
+  }
+
+  async downloadBackup(): Promise<AsyncIterable<Uint8Array>> {
+    await this.call('listManagers');
+    const { url, token } = this.#access as Access;
+    const response = await download(url, 'getBackup', ELECTION_MS, { token });
+    if (response.kind === 'ok') return response.bytes;
+    throw response.kind === 'rejected'
+      ? fromProblem(response.problem)
+      : new QuorateError('noLeader', `The backup could not be downloaded: ${response.reason}`);
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([...this.#transports.values()].map((transport) => transport.close()));
+    for (const relay of this.#relays.values()) (await relay).close();
+  }
+}
+
+/** A handler for a rejection, which turns the error with this code into null. */
+export const ignore =
+  (code: QuorateError['code']) =>
+  (error: unknown): null => {
+    if (error instanceof QuorateError && error.code === code) return null;
+    throw error;
+  };

@@ -1,0 +1,286 @@
+/** `quorate cluster apply`: gathers facts, makes a plan (plan.ts), and carries it out (steps.ts). */
+import { existsSync, mkdtempSync, rmSync } from 'node:fs';
+import { hostname, tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import pLimit from 'p-limit';
+import { isWindows } from '../../system/platform.js';
+import { clusterDigest } from '../client/fetch-ca.js';
+import { parseToken, SECRET_LENGTH } from '../protocol/token.js';
+import { sleep, systemClock } from '../shared/clock.js';
+import { randomString, systemRandom } from '../shared/random.js';
+import { readContexts } from '../terminal/contexts.js';
+import {
+  EXIT,
+  ExitError,
+  formatError,
+  formatErrorMessage,
+  invalidConfig,
+  UsageError,
+} from '../terminal/exit.js';
+import { formatTime, print, printStderr } from '../terminal/output.js';
+import { saveLogin } from '../terminal/ssh-tunnel.js';
+import { ClusterApi } from './api.js';
+import { hashFile } from './cache.js';
+import { describeInterruptions, describeStep } from './describe.js';
+import { refuseIfAny } from './errors.js';
+import {
+  type ClusterFacts,
+  findProblem,
+  type LedCluster,
+  type Reached,
+  type Unreached,
+} from './facts.js';
+import type { ClusterFile } from './file.js';
+import { POLL_MS } from './health.js';
+import { Host } from './host.js';
+import { runsManager, runsWorker } from './layout.js';
+import { ClusterLock } from './lock.js';
+import { checkReach, listNames, makePlan, type Plan, type Situation } from './plan.js';
+import { planProbes, probePorts } from './ports.js';
+import { toReached } from './provision.js';
+import { openRelease } from './release.js';
+import { getApiUrl } from './settings.js';
+import { connect } from './shell.js';
+import { type RunContext, StepRunner } from './steps.js';
+
+export interface ApplyOptions {
+  readonly create: boolean;
+  readonly dryRun: boolean;
+  readonly timeoutMs: number;
+  readonly recoveryKeyFile: string | undefined;
+  readonly backupDir: string | undefined;
+}
+
+const CONNECTIONS_AT_ONCE = 8;
+/** A process that is running but not healthy gets this long, for example to finish an election. */
+const SETTLE_MS = 20_000;
+/** Each CI job starts without a login, so tokens that never expire would pile up. */
+const CI_LOGIN_TTL = '1d';
+
+export const getUserName = (): string =>
+  `${process.env['USER'] ?? process.env['USERNAME'] ?? 'admin'}@${hostname()}`;
+export const createHolder = (): string =>
+  `${getUserName()} (process ${process.pid}, run ${randomString(systemRandom, 6)})`;
+
+export async function applyCluster(file: ClusterFile, options: ApplyOptions): Promise<void> {
+  const missing = file.machines.filter(({ ssh }) => ssh === null);
+  if (missing.length > 0)
+    throw invalidConfig(
+      `these machines need the key ssh, such as ssh: root@one.example: ${listNames(missing)}`,
+    );
+  const release = await openRelease(file);
+  const prepare = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
+  const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
+  const { hosts, unreached } = await connectAll(file, sockets);
+  const lock = new ClusterLock(file.machines.filter(runsManager).length);
+  const api = new ClusterApi([...hosts.values()]);
+  const context: RunContext = { ...options, file, release, hosts, api };
+  try {
+    // This comes before the lock, because a machine that is listed twice would lock itself out.
+    refuseIfAny(checkReach({ reached: await readMachines(context), unreached }));
+    if (!options.dryRun) await lock.acquire([...hosts.values()]);
+    const given = { unreached, prepare, version: release.version, create: options.create };
+    for (let hasStarted = false; ; hasStarted = true) {
+      const situation = { ...given, ...(await gatherFacts(context, hasStarted)), hasStarted };
+      const plan = makePlan(situation);
+      refuseIfAny(plan.refusals);
+      requireNewKeyFile(plan, options.recoveryKeyFile);
+      await printPlan(plan, api);
+      if (options.dryRun) return await finishDryRun(context, situation, plan);
+      const runner = new StepRunner(context, situation);
+      await runner.run(plan);
+      if (!plan.isPartial) return await finish(context, situation, plan, runner);
+    }
+  } finally {
+    await api.close();
+    await lock.release();
+    for (const { shell } of hosts.values()) shell.close();
+    rmSync(sockets, { recursive: true, force: true });
+  }
+}
+
+async function connectAll({ machines }: ClusterFile, sockets: string) {
+  const limit = pLimit(CONNECTIONS_AT_ONCE);
+  const open = (index: number, mayAsk: boolean) =>
+    connect(machines[index]?.ssh as string, {
+      // OpenSSH for Windows cannot share a connection.
+      controlPath: isWindows ? null : join(sockets, String(index)),
+      mayAsk,
+    });
+  const attempts = await Promise.all(machines.map((_, index) => limit(() => open(index, false))));
+  const holder = createHolder();
+  const hosts = new Map<string, Host>();
+  const unreached: Unreached[] = [];
+  for (const [index, machine] of machines.entries()) {
+    let shell = attempts[index] as (typeof attempts)[number];
+    // Questions about a host key or a password would be mixed up, so they come one at a time.
+    if (
+      typeof shell === 'string' &&
+      process.stdin.isTTY &&
+      /verification failed|denied/.test(shell)
+    )
+      shell = await open(index, true);
+    if (typeof shell === 'string') unreached.push({ ...machine, reason: shell });
+    else hosts.set(machine.name, new Host(machine, shell, holder));
+  }
+  return { hosts, unreached };
+}
+
+const readMachines = ({ hosts, file, release }: RunContext): Promise<Reached[]> =>
+  Promise.all(
+    [...hosts.values()].map(async (host) =>
+      toReached(host.machine, await host.readFacts(), file, release),
+    ),
+  );
+
+/** Reads the facts, and reads them again while they are about to change by themselves. */
+async function gatherFacts(context: RunContext, hasStarted: boolean) {
+  const startedAt = systemClock.nowMs();
+  for (let isFirst = true; ; isFirst = false) {
+    const cluster = await context.api.readFacts();
+    const reached = await readMachines(context);
+    const waitedMs = systemClock.nowMs() - startedAt;
+    const unsettled = reached.filter((machine) =>
+      machine.facts.unit.state === 'stopping'
+        ? waitedMs < context.timeoutMs
+        : waitedMs < SETTLE_MS && isUnsettled(machine, reached, cluster, hasStarted),
+    );
+    if (unsettled.length === 0) return { reached, cluster };
+    if (isFirst)
+      print(`Waiting for ${listNames(unsettled)}, which may be about to become healthy.`);
+    await sleep(systemClock, 2 * POLL_MS);
+  }
+}
+
+function isUnsettled(
+  machine: Reached,
+  all: readonly Reached[],
+  cluster: ClusterFacts,
+  hasStarted: boolean,
+): boolean {
+  const { unit, hasData } = machine.facts;
+  if (unit.state !== 'running' && unit.state !== 'starting') return false;
+  if (cluster.kind === 'led') return !hasData || findProblem(machine, unit, cluster) !== null;
+  // Without the managers that are stopped, there may never be an election to wait for.
+  const canStart = (other: Reached): boolean =>
+    runsManager(other) && other.facts.hasData && other.facts.unit.state === 'stopped';
+  return runsManager(machine) && (hasStarted || !all.some(canStart));
+}
+
+function requireNewKeyFile({ steps }: Plan, path: string | undefined): void {
+  if (
+    path === undefined ||
+    !steps.some((step) => step.kind === 'create' && !step.machine.facts.isFounding)
+  )
+    return;
+  if (existsSync(path) || !existsSync(dirname(path)))
+    throw new UsageError(
+      `--recovery-key-file ${path}: name a file that does not exist yet, in a directory that exists`,
+    );
+}
+
+async function printPlan({ steps, notes }: Plan, api: ClusterApi): Promise<void> {
+  if (steps.length > 0) print('Plan:');
+  for (const [index, step] of steps.entries()) {
+    print(`  ${index + 1}. ${describeStep(step)}`);
+    if (step.kind === 'restart' && runsWorker(step.machine))
+      for (const line of describeInterruptions(await api.listRunning(step.machine.name)))
+        print(`       ${line}`);
+  }
+  for (const note of notes) print(note);
+}
+
+async function finishDryRun(
+  { hosts }: RunContext,
+  { reached }: Situation,
+  plan: Plan,
+): Promise<void> {
+  // A prepare script that has not run yet may be what opens the ports.
+  if (!plan.isPartial && !plan.steps.some(({ kind }) => kind === 'prepare'))
+    refuseIfAny(await probePorts(planProbes(reached), ({ name }) => hosts.get(name) as Host));
+  print(
+    plan.steps.length === 0
+      ? 'There is nothing to change.'
+      : 'This was a dry run, so nothing was changed.',
+  );
+  failIfAny(plan.skipped.map((text) => formatErrorMessage('machineFailed', text)));
+}
+
+function failIfAny(errors: readonly string[]): void {
+  for (const error of errors) printStderr(error);
+  if (errors.length > 0) throw new ExitError(EXIT.failed);
+}
+
+async function finish(
+  context: RunContext,
+  { reached }: Situation,
+  plan: Plan,
+  runner: StepRunner,
+): Promise<void> {
+  const { api, hosts } = context;
+  // This call waits for a leader.
+  await api.call('listManagers');
+  const cluster = await api.readFacts();
+  if (cluster.kind === 'led') {
+    describeOutcome(cluster);
+    await logIn(context, cluster.id, runner.firstToken);
+  }
+  const errors = [
+    ...runner.failures.map(formatError),
+    ...plan.skipped.map((text) => formatErrorMessage('machineFailed', text)),
+  ];
+  failIfAny(errors);
+  // This comes last, so that --create is accepted until a run has done everything.
+  const creators = plan.steps.flatMap((step) => (step.kind === 'create' ? step.machine : []));
+  for (const { name } of [...creators, ...reached.filter(({ facts }) => facts.isCreating)])
+    await hosts.get(name)?.finishCreation();
+  print(plan.steps.length === 0 ? 'There is nothing to change.' : 'The cluster matches the file.');
+}
+
+function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {
+  for (const { name, nodeId } of volumes.filter(({ state }) => state === 'missing'))
+    print(
+      `The volume ${name} is lost: ${nodeId} no longer has its data. Restore its files, or run quorate volumes delete ${name} to begin with an empty volume.`,
+    );
+  if (next !== null)
+    print(
+      `The upgrade will finish by itself at ${formatTime(next.at)}. Until then, you can go back to release ${release} by changing the package again. To use the new features sooner, run quorate upgrade finish.`,
+    );
+}
+
+/** Keeps a login to this cluster that still works, so that a second run creates no token. */
+async function logIn(
+  { api, file }: RunContext,
+  clusterId: string,
+  firstToken: string | null,
+): Promise<void> {
+  const { current, contexts } = readContexts();
+  const stored = Object.entries(contexts)
+    .filter(([, { token }]) => parseToken(token ?? '')?.cluster === clusterDigest(clusterId))
+    .sort(([a], [b]) => Number(b === current) - Number(a === current));
+  let login: { name: string; token: string } | null = null;
+  // A login through a proxy is the user's own arrangement, and is left as it is.
+  for (const [name, { token, aliases }] of stored)
+    if (login === null && aliases === undefined && (await api.isAdmin(token as string)))
+      login = { name, token: token as string };
+  const body = {
+    name: `${getUserName()
+      .replace(/[^\w.-]/g, '-')
+      .replace(/^[\W_]+/, '')
+      .slice(0, 60)}-${randomString(systemRandom, 4)}`,
+    role: 'admin',
+    secret: randomString(systemRandom, SECRET_LENGTH),
+    ...(process.env['CI'] && { ttl: CI_LOGIN_TTL }),
+  } as const;
+  login ??= {
+    name: clusterId,
+    token: firstToken ?? (await api.call('createToken', { body })).token,
+  };
+  const machines = Object.fromEntries(
+    file.machines.filter(runsManager).map((machine) => [getApiUrl(machine), machine.ssh as string]),
+  );
+  const { isTunnelled } = await saveLogin({ ...login, machines });
+  print(
+    `You are logged in to cluster ${clusterId}${isTunnelled ? ', through SSH' : ''}. Try quorate status.`,
+  );
+}

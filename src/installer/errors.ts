@@ -1,0 +1,20 @@
+import { OUTPUT_HEADING } from '../model/error-text.js';
+import { EXIT, ExitError, formatErrorMessage } from '../terminal/exit.js';
+import { printStderr } from '../terminal/output.js';
+
+/** A run cannot continue. `output` is what a program on the machine has printed. */
+export class InstallError extends Error {
+  readonly code: 'machineFailed' | 'clusterLocked' | 'releaseUnavailable';
+
+  constructor(code: InstallError['code'], message: string, output = '') {
+    super(output.trim() === '' ? message : `${message}${OUTPUT_HEADING}${output.trim()}`);
+    this.name = 'InstallError';
+    this.code = code;
+  }
+}
+
+/** Prints all reasons, and ends the command if there is any. */
+export function refuseIfAny(reasons: readonly string[]): void {
+  for (const reason of reasons) printStderr(formatErrorMessage('planRefused', reason));
+  if (reasons.length > 0) throw new ExitError(EXIT.failed);
+}

@@ -1,0 +1,144 @@
+/** What a run learns about the machines and the cluster before it makes its plan. */
+import type { ClusterVersionView } from '../protocol/schemas/cluster.js';
+import type { ManagerView } from '../protocol/schemas/managers.js';
+import type { NodeView } from '../protocol/schemas/nodes.js';
+import type { VolumeView } from '../protocol/schemas/volumes.js';
+import type { Machine } from './file.js';
+import { type Role, runsManager, runsWorker } from './layout.js';
+
+export interface Installation {
+  /** The name of a directory in /opt/quorate/releases: a version, a dash and a checksum. */
+  readonly release: string;
+  /** The text of the file with the settings. */
+  readonly settings: string;
+}
+
+export const getVersion = (release: string): string => release.replace(/-[0-9a-f]+$/, '');
+
+/** Compares the numbers of two versions, such as 0.9.0 and 0.10.0-rc.1. */
+export const isOlder = (version: string, than: string): boolean =>
+  version.replace(/-.*/, '').localeCompare(than.replace(/-.*/, ''), 'en', { numeric: true }) < 0;
+
+/** What a machine had before a change. A run that is interrupted leaves it for the next run. */
+export interface Rollback extends Installation {
+  /** How many healthy instances each service on the machine had in the whole cluster. */
+  readonly services: Readonly<Record<string, number>>;
+}
+
+/** Marks a machine as installed by this command. */
+export interface MachineRecord {
+  readonly name: string;
+  readonly role: Role;
+  /** The eight digits that identify the cluster in its tokens. Null before the machine joins. */
+  readonly cluster: string | null;
+}
+
+export interface UnitFacts {
+  /** crashing: the process has exited, and systemd will start it again. */
+  readonly state: 'running' | 'starting' | 'stopping' | 'crashing' | 'stopped';
+  /** Changes with each start of the process. */
+  readonly invocation: string;
+  /** What the process has last told systemd about itself. */
+  readonly status: string;
+}
+
+export interface MachineFacts {
+  readonly machineId: string;
+  /** As `uname -sm` prints it. */
+  readonly system: string;
+  readonly hasSystemd: boolean;
+  readonly missingTools: readonly string[];
+  /** The machine's clock is ahead of this computer's by at least `minMs` and at most `maxMs`. */
+  readonly clock: { readonly minMs: number; readonly maxMs: number };
+  readonly freeMiB: { readonly releases: number; readonly data: number };
+  readonly record: MachineRecord | null;
+  /** The settings, units and data of Quorate that exist, whoever has put them there. */
+  readonly traces: readonly string[];
+  /** Whether the data directory belongs to a member. A directory that is only prepared does not. */
+  readonly hasData: boolean;
+  /** As in `MachineRecord`, but taken from the data if possible. */
+  readonly cluster: string | null;
+  /** Whether the directory is prepared to create a cluster, and its recovery key has been saved. */
+  readonly isFounding: boolean;
+  /** Whether the machine has begun a creation that no run has finished. */
+  readonly isCreating: boolean;
+  readonly hasJoinToken: boolean;
+  readonly unit: UnitFacts;
+  readonly isEnabled: boolean;
+  readonly releases: readonly string[];
+  readonly runtimes: readonly string[];
+  /** What the next start will use. */
+  readonly installed: Installation | null;
+  /** What the last start has used. Null if there was none since the machine booted. */
+  readonly started: Installation | null;
+  readonly rollback: Rollback | null;
+  /** The checksum of the last `prepare` script that has succeeded. */
+  readonly prepared: string | null;
+}
+
+/** A machine of the file that has answered. */
+export interface Reached extends Machine {
+  readonly facts: MachineFacts;
+  readonly wanted: Installation;
+}
+
+export interface Unreached extends Machine {
+  readonly reason: string;
+}
+
+export type NodeFacts = Pick<NodeView, 'id' | 'state' | 'address' | 'stopping' | 'session'>;
+
+/** The members, as the leader sees them. */
+export interface Members {
+  readonly managers: readonly Pick<ManagerView, 'name' | 'api' | 'role' | 'lag' | 'silentMs'>[];
+  readonly nodes: readonly NodeFacts[];
+}
+
+export interface LedCluster extends Members {
+  readonly kind: 'led';
+  readonly id: string;
+  readonly version: ClusterVersionView;
+  readonly volumes: readonly Pick<VolumeView, 'name' | 'nodeId' | 'state'>[];
+}
+
+export type ClusterFacts =
+  | LedCluster
+  /** `voters` are those that a running manager knows, or null if no manager has answered. */
+  | { readonly kind: 'leaderless'; readonly voters: readonly string[] | null }
+  /** The cluster has a leader, but this run has no token that the leader accepts. */
+  | { readonly kind: 'closed'; readonly leader: string };
+
+export const isVoter = ({ role }: Pick<ManagerView, 'role'>): boolean =>
+  role === 'leader' || role === 'follower';
+
+export const findManager = ({ managers }: Members, name: string) =>
+  managers.find((manager) => manager.name === name && manager.role !== 'replaced');
+
+export const findNode = ({ nodes }: Members, name: string): NodeFacts | undefined =>
+  nodes.find(({ id }) => id === name);
+
+/** Whether the leader is connected to this manager. */
+export const isConnected = (members: Members, name: string): boolean =>
+  findManager(members, name)?.silentMs === 0;
+
+/** A busy follower is always a few entries behind. `ok-to-stop` makes the exact check. */
+const MAX_LAG = 1000;
+
+/** Returns why the machine does not serve the cluster, or null if it does. */
+export function findProblem(machine: Machine, unit: UnitFacts, members: Members): string | null {
+  const { name } = machine;
+  if (unit.state !== 'running') return `its process is ${unit.state}`;
+  if (runsManager(machine)) {
+    const manager = findManager(members, name);
+    if (manager === undefined) return 'its manager has not joined the cluster';
+    if (manager.silentMs > 0) return 'its manager is not connected to the leader';
+    if (members.managers.some((other) => other.name === name && other.role === 'replaced'))
+      return 'its manager has not replaced the previous one yet';
+    if (manager.role !== 'leader' && (manager.lag === null || manager.lag > MAX_LAG))
+      return 'its manager has not caught up with the leader';
+  }
+  const node = findNode(members, name);
+  if (runsWorker(machine) && (node === undefined || node.state === 'lost' || node.stopping))
+    return 'its worker is not registered';
+  return null;
+}

@@ -1,0 +1,336 @@
+/**
+ * What can be done to one machine. `cluster apply` does it over SSH, and `cluster install` on the
+ * machine itself. Each operation can be repeated after an interruption. The operations use only
+ * commands that release 0.6.0 has, so the package may be older or newer than this program.
+ */
+import { createReadStream } from 'node:fs';
+import type { Readable } from 'node:stream';
+import { JOINING, KEYS } from '../../storage/directory.js';
+import { shellQuote as quote } from '../protocol/run-text.js';
+import { formatToken, parseToken } from '../protocol/token.js';
+import { systemClock } from '../shared/clock.js';
+import { InstallError } from './errors.js';
+import type { Installation, MachineFacts, MachineRecord, Rollback, UnitFacts } from './facts.js';
+import type { Machine } from './file.js';
+import {
+  formatFactsScript,
+  formatHasData,
+  formatTokensScript,
+  formatUnitScript,
+  parseFacts,
+  parseUnit,
+} from './inspect.js';
+import {
+  API_PORT,
+  BUSY,
+  CREATING,
+  CURRENT,
+  DATA_ROOT,
+  formatAddress,
+  getDataDir,
+  getSettingsFile,
+  getUnit,
+  HOLDER,
+  JOIN_TOKEN,
+  PREPARED,
+  RECORDS,
+  RELEASES,
+  ROLLBACK,
+  ROOT,
+  RUNTIMES,
+  runsManager,
+} from './layout.js';
+import { findBackupFolder, formatDropIn } from './settings.js';
+import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
+
+/** `config check`, and the agent that creates a cluster, read a token but do not use it. */
+const PLACEHOLDER_TOKEN = formatToken({
+  role: 'admin',
+  cluster: '0'.repeat(8),
+  id: '0'.repeat(8),
+  secret: '0'.repeat(40),
+  caFingerprint: '0'.repeat(32),
+});
+/** A script exits with this code if its run no longer holds the lock of the machine. */
+const FENCED = 75;
+
+/** `put PATH MODE OWNER TEXT` replaces a file atomically. `printf` starts no process that shows TEXT. */
+const PUT = `put() { (umask 077; printf %s "$4" >"$1.new"); chmod $2 "$1.new"; chown $3 "$1.new"; sync "$1.new"; mv -f "$1.new" "$1"; }`;
+
+export class Host {
+  readonly machine: Machine;
+  readonly shell: Shell;
+  /** Identifies this run in the lock. */
+  readonly holder: string;
+  /** Throws if the run must not change anything any more. */
+  assertMayChange: () => void = () => {};
+  readonly #unit: string;
+  readonly #data: string;
+  /** The user of the unit, and the prefix that runs a command as that user. */
+  readonly #user: string;
+  readonly #asUser: string;
+
+  constructor(machine: Machine, shell: Shell, holder: string) {
+    this.machine = machine;
+    this.shell = shell;
+    this.holder = holder;
+    this.#unit = getUnit(machine.role);
+    this.#data = getDataDir(machine.role);
+    this.#user = machine.role === 'manager' ? 'quorate' : 'root';
+    this.#asUser = machine.role === 'manager' ? 'runuser -u quorate -- ' : '';
+  }
+
+  async readFacts(): Promise<MachineFacts> {
+    const { role } = this.machine;
+    const sentAt = systemClock.wallMs();
+    const output = await this.#run(
+      'run bash as root. Log in as root, or allow sudo without a password',
+      formatFactsScript(role),
+    );
+    return parseFacts(role, output, sentAt, systemClock.wallMs());
+  }
+
+  async readUnit(): Promise<UnitFacts> {
+    return parseUnit(await this.#run('ask systemd', formatUnitScript(this.machine.role)));
+  }
+
+  async readTokens(): Promise<string[]> {
+    const output = await this.#run('read its keys', formatTokensScript(this.machine.role));
+    return output.split('\n').filter((line) => parseToken(line) !== null);
+  }
+
+  /** The last lines that the unit has logged. Never rejects. */
+  readLog(): Promise<string> {
+    const script = `journalctl -u ${this.#unit} -n 12 -o cat --no-pager | cut -c 1-500`;
+    return this.#run('read its log', script).catch(() => '');
+  }
+
+  async prepare(path: string, checksum: string): Promise<void> {
+    const script = `mkdir -p ${ROOT}; cat >${ROOT}/prepare; chmod 700 ${ROOT}/prepare
+[ "$(sha256sum <${ROOT}/prepare)" = '${checksum}  -' ] || { echo 'The script arrived incomplete.' >&2; exit 1; }
+# The log lets the script finish if the connection is lost. A daemon must not inherit the lock.
+${ROOT}/prepare </dev/null >${ROOT}/prepare.log 2>&1 8>&- || { tail -n 20 ${ROOT}/prepare.log >&2; exit 1; }`;
+    await this.#change('run the prepare script', script, createReadStream(path));
+  }
+
+  async markPrepared(checksum: string): Promise<void> {
+    await this.#change('record the prepare script', `put ${PREPARED} 644 root ${checksum}`);
+  }
+
+  /** `archive` is a compressed executable. */
+  async uploadRuntime(runtime: string, archive: string): Promise<void> {
+    await this.#upload('run Node.js', `${RUNTIMES}/${runtime}`, archive, [
+      'gzip -d >$part/node',
+      'chmod 755 $part/node',
+      '$part/node --version',
+    ]);
+  }
+
+  /** `archive` is a compressed tar file with node_modules. */
+  async uploadRelease(release: string, runtime: string, archive: string): Promise<void> {
+    const target = `${RELEASES}/${release}`;
+    // The paths do not go through the link, so a running process keeps loading its own files.
+    const launcher = `#!/bin/sh\nexec ${target}/node ${target}/node_modules/quorate/dist/bin/quorate.js "$@"\n`;
+    await this.#upload('unpack the release', target, archive, [
+      'tar -xzf - -C $part --no-same-owner',
+      `ln -s ${RUNTIMES}/${runtime}/node $part/node`,
+      `put $part/quorate 755 root ${quote(launcher)}`,
+    ]);
+  }
+
+  /**
+   * Fills the directory `$part`, and gives it its name only when it is complete.
+   *
+   * If the user's computer falls asleep during an upload, this script will wait for the rest of its
+   * input until sshd gives up, which can take hours. So the script does not hold `BUSY` while it
+   * reads, and it writes into a directory of its own, which the next upload will remove.
+   */
+  async #upload(what: string, target: string, archive: string, fill: string[]): Promise<void> {
+    const script = `rm -rf ${ROOT}/upload* || true; mkdir -p ${RELEASES} ${RUNTIMES}
+part=$(mktemp -d ${ROOT}/upload.XXXXXX); chmod 755 $part
+trap 'rm -rf $part; fence' EXIT; flock -u 8
+${fill.join('\n')}
+sync -f $part; fence; mv -T $part ${target}`;
+    await this.#change(what, script, createReadStream(archive));
+  }
+
+  /** Creates the users, and rejects unless `config check` of the release accepts the settings. */
+  async checkSettings({ release, settings }: Installation): Promise<void> {
+    const { name, role, address } = this.machine;
+    // The check must pass before the machine has joined, so it sees an empty data directory.
+    const cluster =
+      role === 'manager'
+        ? `QUORATE_INITIAL_CLUSTER=${name}=${formatAddress(address, API_PORT)}`
+        : '';
+    const script = `mkdir -p /etc/sysusers.d
+cp ${RELEASES}/${release}/node_modules/quorate/deploy/systemd/quorate.conf /etc/sysusers.d/
+systemd-sysusers quorate.conf 2>/dev/null
+install -d -g quorate -m 750 /etc/quorate
+file=${getSettingsFile(role)}.check; trap 'rm -f $file' EXIT
+put $file 640 root:quorate ${quote(settings)}
+export QUORATE_DATA_DIR=${this.#data}.check QUORATE_TOKEN=${PLACEHOLDER_TOKEN} ${cluster}
+${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >/dev/null`;
+    await this.#change('pass the check of its settings, so nothing was restarted', script);
+  }
+
+  /** Writes what the next start of the unit will use. It does not affect a running process. */
+  async install({ release, settings }: Installation, cluster: string | null): Promise<void> {
+    const { role } = this.machine;
+    const backups = runsManager(this.machine) ? findBackupFolder(settings) : null;
+    const unitFile = `/etc/systemd/system/${this.#unit}`;
+    const script = `${this.#formatRecord(cluster)}
+${backups === null ? '' : this.#formatBackupFolder(backups)}
+${role === 'worker' ? this.#formatManagerLinks(settings) : ''}
+mkdir -p ${unitFile}.d /usr/local/bin
+put ${unitFile} 644 root "$(cat ${RELEASES}/${release}/node_modules/quorate/deploy/systemd/${this.#unit})"$'\\n'
+put ${unitFile}.d/cluster.conf 644 root ${quote(formatDropIn(role, settings))}
+put ${getSettingsFile(role)} 640 root:quorate ${quote(settings)}
+ln -sfn ${RELEASES}/${release} ${CURRENT}.new; mv -T ${CURRENT}.new ${CURRENT}
+ln -sfn ${CURRENT}/quorate /usr/local/bin/quorate
+systemctl daemon-reload`;
+    await this.#change('install its files', script);
+  }
+
+  #formatRecord(cluster: string | null): string {
+    const { name, role } = this.machine;
+    const record = quote(`${JSON.stringify({ name, role, cluster } satisfies MachineRecord)}\n`);
+    return `mkdir -p ${DATA_ROOT}\n${RECORDS.map((path) => `put ${path} 644 root ${record}`).join('\n')}`;
+  }
+
+  #formatBackupFolder(path: string): string {
+    return `[ -d ${path} ] || install -d -m 700 ${path}
+${this.#asUser}test -w ${path} || chown ${this.#user} ${path}`;
+  }
+
+  /**
+   * A worker finds its identity under the address of any of its managers (worker/identity.ts). These
+   * links keep it findable, even if all managers are replaced before the worker restarts.
+   */
+  #formatManagerLinks(settings: string): string {
+    const names = [...(/^managers:.*$/m.exec(settings)?.[0] ?? '').matchAll(/https:\/\/([^"]+)/g)];
+    return `for keys in ${this.#data}/workers/*/*/keys.json; do
+  [ -e "$keys" ] || continue
+  for name in ${names.map(([, host = '']) => host.replace(/[^A-Za-z0-9.-]/g, '_')).join(' ')}; do
+    [ -e ${this.#data}/workers/$name ] || ln -s "$(basename "$(realpath "\${keys%/*/*}")")" ${this.#data}/workers/$name
+  done
+  break
+done`;
+  }
+
+  /**
+   * Stops a unit that an interrupted run may have started. Returns false if the machine has become
+   * a member since its facts were gathered. Its data must then be left alone.
+   */
+  async stopIfEmpty(): Promise<boolean> {
+    const hasData = formatHasData(this.machine.role);
+    const script = `${hasData} || systemctl disable --quiet --now ${this.#unit}
+${hasData} || echo empty`;
+    return (await this.#change('stop its unit', script)) !== '';
+  }
+
+  /** Removes what an interrupted `init` or `join` has left. It never touches the data of a member. */
+  #formatReset(): string {
+    return `if ${formatHasData(this.machine.role)}; then echo 'The data directory is not empty.' >&2; exit 1; fi
+install -d -m 700 -o ${this.#user} ${this.#data}
+rm -rf ${this.#data}/${JOINING} ${this.#data}/${KEYS}`;
+  }
+
+  /**
+   * Prepares the empty data directory to create a cluster. The recovery key goes through stdout to
+   * the caller, and is never written on the machine.
+   */
+  async init(): Promise<{ cluster: string; recoveryKey: string; adminToken: string }> {
+    const script = `${this.#formatReset()}
+${this.#formatToken(PLACEHOLDER_TOKEN)}
+touch ${CREATING}
+${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
+    return JSON.parse(await this.#change('prepare a new cluster', script));
+  }
+
+  /** Prepares the empty data directory to join the cluster whose manager is at `url`. */
+  async join(url: string, token: string): Promise<void> {
+    const cluster = parseToken(token)?.cluster ?? null;
+    // A manager that has begun to join this cluster must repeat its request with the same key.
+    const prepare = `if ! { grep -qs '"joinTarget":{' ${this.#data}/${JOINING} && grep -qs '"cluster":"${cluster}"' ${RECORDS[0]}; }; then
+  ${this.#formatReset()}
+  ${this.#asUser}${CURRENT}/quorate join ${quote(url)} --data-dir ${this.#data} --token-file ${JOIN_TOKEN}
+fi`;
+    // A worker that was refused its name has stored another name, and has nothing else to lose.
+    const forgetName = `rm -f ${this.#data}/workers/*/*/worker.json`;
+    const script = `${this.#formatToken(token)}
+${runsManager(this.machine) ? prepare : forgetName}
+${this.#formatRecord(cluster)}`;
+    await this.#change('prepare to join the cluster', script);
+  }
+
+  async writeToken(token: string): Promise<void> {
+    await this.#change('store its join token', this.#formatToken(token));
+  }
+
+  #formatToken(token: string): string {
+    return `put ${JOIN_TOKEN} 600 ${this.#user} ${quote(`${token}\n`)}`;
+  }
+
+  async enable(): Promise<void> {
+    await this.#change('enable its unit', `systemctl enable --quiet ${this.#unit}`);
+  }
+
+  /** Begins a restart, or a start. Unlike a stop, a restart leaves containers running. */
+  async restart(): Promise<void> {
+    const script = `systemctl enable --quiet ${this.#unit}; systemctl restart --no-block ${this.#unit}`;
+    await this.#change('restart its unit', script);
+  }
+
+  async saveRollback(rollback: Rollback): Promise<void> {
+    const script = `put ${ROLLBACK} 600 root ${quote(JSON.stringify(rollback))}`;
+    await this.#change('record its previous settings', script);
+  }
+
+  /** Ends a change. It keeps the current release and `previous`, and removes all other releases. */
+  async confirm(previous: string | null): Promise<void> {
+    // The token of a worker stays, because it names the CA. It soon expires.
+    const token = runsManager(this.machine) ? JOIN_TOKEN : '';
+    const unused = `for release in ${RELEASES}/*; do
+  [ $release = "$(readlink ${CURRENT})" -o $release = ${RELEASES}/${previous} ] || discard $release
+done
+used=$(readlink ${RELEASES}/*/node)
+for runtime in ${RUNTIMES}/*; do [[ $used = *$runtime/node* ]] || discard $runtime; done`;
+    const script = `discard() { rm -rf ${ROOT}/upload; mv -T $1 ${ROOT}/upload; rm -rf ${ROOT}/upload; }
+rm -f ${ROLLBACK} ${token}
+${previous === null ? '' : unused}`;
+    await this.#change('clean up', script);
+  }
+
+  async finishCreation(): Promise<void> {
+    await this.#change('finish the creation', `rm -f ${CREATING}`);
+  }
+
+  /** The machine itself checks the lock, because this process may have been frozen for a while. */
+  #change(what: string, script: string, input?: Readable): Promise<string> {
+    this.assertMayChange();
+    const fence = `fence() { flock 8; [ "$(cat ${HOLDER} 2>/dev/null)" = ${quote(this.holder)} ] || exit ${FENCED}; }
+exec 8>${BUSY}; fence`;
+    return this.#run(what, `${fence}\n${PUT}\n${script}`, input);
+  }
+
+  async #run(what: string, script: string, input?: Readable): Promise<string> {
+    const { name } = this.machine;
+    const result = await runScript(this.shell, script, input);
+    if (result.code === 0) return result.stdout;
+    if (result.code === FENCED)
+      throw new InstallError(
+        'clusterLocked',
+        `This run has lost its lock on ${name}, so it has stopped. Run the command again to continue.`,
+      );
+    throw result.code === SSH_FAILED
+      ? new InstallError(
+          'machineFailed',
+          `The connection to ${name} was lost (${summarize(result)}).`,
+        )
+      : new InstallError(
+          'machineFailed',
+          `${name} could not ${what}`,
+          result.stderr || summarize(result),
+        );
+  }
+}

@@ -1,0 +1,147 @@
+/** The scripts that read the facts of a machine, and their parsers. They change nothing. */
+import {
+  DATABASE,
+  CREATING as FIRST_BOOT,
+  JOINING,
+  KEYS,
+  POSITION,
+} from '../../storage/directory.js';
+import type { MachineFacts, UnitFacts } from './facts.js';
+import {
+  CREATING,
+  CURRENT,
+  DATA_ROOT,
+  getDataDir,
+  getSettingsFile,
+  getUnit,
+  JOIN_TOKEN,
+  PREPARED,
+  RECORDS,
+  RELEASES,
+  ROLES,
+  ROLLBACK,
+  ROOT,
+  type Role,
+  RUNTIMES,
+  STARTED,
+} from './layout.js';
+
+const TOOLS = ['tar', 'gzip', 'flock', 'runuser', 'systemd-sysusers', 'systemd-socket-activate'];
+
+/** Succeeds if the data directory belongs to a member of a cluster. */
+export function formatHasData(role: Role): string {
+  const data = getDataDir(role);
+  return role === 'worker'
+    ? `grep -qs CERTIFICATE ${data}/workers/*/*/keys.json`
+    : `{ [ -e ${data}/${POSITION} -o -e ${data}/${DATABASE} ] && [ ! -e ${data}/${FIRST_BOOT} ]; }`;
+}
+
+export const formatUnitScript = (role: Role): string =>
+  `systemctl show ${getUnit(role)} -p ActiveState -p SubState -p Job -p InvocationID -p StatusText`;
+
+export function parseUnit(text: string): UnitFacts {
+  const get = (key: string): string => new RegExp(`^${key}=(.*)$`, 'm').exec(text)?.[1] ?? '';
+  const states: Record<string, UnitFacts['state']> = {
+    active: 'running',
+    activating: get('SubState').startsWith('auto-restart') ? 'crashing' : 'starting',
+    deactivating: 'stopping',
+  };
+  const state = states[get('ActiveState')] ?? 'stopped';
+  return {
+    // While a restart is only queued, the state is still that of the previous process.
+    state: get('Job') !== '' && state !== 'stopping' ? 'starting' : state,
+    invocation: get('InvocationID'),
+    status: get('StatusText'),
+  };
+}
+
+/** Prints the admin tokens that a manager keeps for root: its console key, then an agent's token. */
+export const formatTokensScript = (role: Role): string =>
+  `grep -ahos 'quorate_admin_[a-z0-9_]*' ${getDataDir(role)}/${KEYS}/console ${getDataDir(role)}/agent/token || true`;
+
+function listProbes(role: Role) {
+  const data = getDataDir(role);
+  const traces = ROLES.flatMap((each) => [
+    getSettingsFile(each),
+    `/etc/systemd/system/${getUnit(each)}`,
+  ]);
+  const free = (path: string): string =>
+    `p=${path}; while [ ! -e $p ]; do p=$(dirname $p); done; df -Pm $p | { read -r; read -r _ _ _ free _; echo $free; }`;
+  return {
+    now: 'date +%s%3N',
+    machineId: 'cat /etc/machine-id',
+    system: 'uname -sm',
+    hasSystemd: '[ -d /run/systemd/system ] && echo yes',
+    missingTools: `for tool in ${TOOLS.join(' ')}; do command -v $tool >/dev/null || echo $tool; done`,
+    freeForReleases: free(ROOT),
+    freeForData: free(DATA_ROOT),
+    record: `cat ${RECORDS[0]} || cat ${RECORDS[1]}`,
+    traces: `ls -d ${traces.join(' ')} ${DATA_ROOT}/{,*/}{${POSITION},${JOINING},workers}`,
+    hasData: `${formatHasData(role)} && echo yes`,
+    cluster: `grep -ao 'quorate_admin_[0-9a-f]*' ${data}/${KEYS}/console | cut -d_ -f3`,
+    foundsCluster: `grep -q '"newClusterId":"' ${data}/${JOINING} && echo yes`,
+    isCreating: `[ -e ${CREATING} ] && echo yes`,
+    hasJoinToken: `[ -e ${JOIN_TOKEN} ] && echo yes`,
+    unit: formatUnitScript(role),
+    enabled: `systemctl is-enabled ${getUnit(role)}`,
+    releases: `ls ${RELEASES}`,
+    runtimes: `ls ${RUNTIMES}`,
+    installed: `[ -e ${CURRENT} ] && readlink ${CURRENT} && cat ${getSettingsFile(role)}`,
+    started: `cat ${STARTED}`,
+    rollback: `cat ${ROLLBACK}`,
+    prepared: `cat ${PREPARED}`,
+  };
+}
+type Probe = keyof ReturnType<typeof listProbes>;
+
+/** Prints the output of each probe, followed by a zero byte. */
+export const formatFactsScript = (role: Role): string =>
+  `set +e\n${Object.values(listProbes(role))
+    .map((probe) => `{ ${probe}; } 2>/dev/null; printf '\\0'`)
+    .join('\n')}`;
+
+/** `sentAt` and `receivedAt` are the dates on this computer before and after the script ran. */
+export function parseFacts(
+  role: Role,
+  output: string,
+  sentAt: number,
+  receivedAt: number,
+): MachineFacts {
+  const parts = output.split('\0');
+  const probes = Object.keys(listProbes(role));
+  const raw = (probe: Probe): string => parts[probes.indexOf(probe)] ?? '';
+  const word = (probe: Probe): string => raw(probe).trim();
+  const lines = (probe: Probe): string[] => raw(probe).split('\n').filter(Boolean);
+  const json = (probe: Probe) => (word(probe) === '' ? null : JSON.parse(word(probe)));
+  const installation = (probe: Probe) => {
+    const [, release, settings = ''] = /^[^\n]*\/([^/\n]+)\n(.*)$/s.exec(raw(probe)) ?? [];
+    return release === undefined ? null : { release, settings };
+  };
+  const record: MachineFacts['record'] = json('record');
+  const now = Number(word('now'));
+  const isEnabled = word('enabled') === 'enabled';
+  return {
+    machineId: word('machineId'),
+    system: word('system'),
+    hasSystemd: word('hasSystemd') !== '',
+    missingTools: lines('missingTools'),
+    clock: { minMs: now - receivedAt, maxMs: now - sentAt },
+    freeMiB: { releases: Number(word('freeForReleases')), data: Number(word('freeForData')) },
+    record,
+    traces: lines('traces'),
+    hasData: word('hasData') !== '',
+    cluster: word('cluster') || (record?.cluster ?? null),
+    // The unit is enabled only after the recovery key has been saved.
+    isFounding: word('foundsCluster') !== '' && isEnabled,
+    isCreating: word('isCreating') !== '',
+    hasJoinToken: word('hasJoinToken') !== '',
+    unit: parseUnit(raw('unit')),
+    isEnabled,
+    releases: lines('releases'),
+    runtimes: lines('runtimes'),
+    installed: installation('installed'),
+    started: installation('started'),
+    rollback: json('rollback'),
+    prepared: word('prepared') || null,
+  };
+}

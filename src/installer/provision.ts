@@ -1,0 +1,136 @@
+/** The steps that `cluster apply` and `cluster install` have in common. */
+import { mkdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { syncPath } from '../../system/sync.js';
+import { configDirectory } from '../terminal/contexts.js';
+import { createTokenFile } from '../terminal/token-file.js';
+import { findArchitecture } from './checks.js';
+import { InstallError } from './errors.js';
+import type { Installation, MachineFacts, Reached, Rollback } from './facts.js';
+import type { ClusterFile, Machine } from './file.js';
+import { report } from './health.js';
+import type { Host } from './host.js';
+import type { Release } from './release.js';
+import { formatSettings } from './settings.js';
+
+/** The checks refuse a machine of another architecture before anything is uploaded to it. */
+const getArchitecture = ({ system }: MachineFacts) => findArchitecture(system) ?? 'x64';
+
+export const toReached = (
+  machine: Machine,
+  facts: MachineFacts,
+  file: ClusterFile,
+  release: Release,
+): Reached => ({
+  ...machine,
+  facts,
+  wanted: {
+    release: release.getId(getArchitecture(facts)),
+    settings: formatSettings(machine, file.machines),
+  },
+});
+
+/** Builds or downloads what the machine lacks. It changes nothing on the machine. */
+export async function packFor({ facts }: Reached, release: Release) {
+  const runtime = release.getRuntime(getArchitecture(facts));
+  const node = facts.runtimes.includes(runtime.id) ? null : await runtime.pack();
+  return { runtime: runtime.id, node, archive: await release.pack() };
+}
+
+export async function upload(host: Host, machine: Reached, release: Release): Promise<void> {
+  const { runtime, node, archive } = await packFor(machine, release);
+  report(machine, `uploading release ${release.version}${node === null ? '' : ' and Node.js'}`);
+  if (node !== null) await host.uploadRuntime(runtime, node);
+  await host.uploadRelease(machine.wanted.release, runtime, archive);
+}
+
+/**
+ * Prepares the machine to create a cluster, and saves the recovery key on this computer. The caller
+ * starts the unit only afterwards, so no cluster exists whose key was lost. Returns the admin token.
+ */
+export async function found(host: Host, keyFile: string | undefined): Promise<string> {
+  await host.stopIfEmpty();
+  const { cluster, recoveryKey, adminToken } = await host.init();
+  const folder = join(configDirectory(), 'recovery-keys');
+  if (keyFile === undefined) mkdirSync(folder, { recursive: true, mode: 0o700 });
+  const path = keyFile ?? join(folder, cluster);
+  createTokenFile(path).write(recoveryKey);
+  await syncPath(path);
+  report(host.machine, `creating cluster ${cluster}`);
+  report(
+    host.machine,
+    `the recovery key is in ${path} on this computer. Keep a copy in a safe place, apart from the backups`,
+  );
+  return adminToken;
+}
+
+/** What the machine goes back to if a change fails. Null if it has had nothing so far. */
+export function findRollback({ facts }: Reached, services: Rollback['services']): Rollback | null {
+  const previous = facts.started ?? facts.installed;
+  return facts.rollback ?? (previous && { ...previous, services });
+}
+
+export interface Change {
+  readonly host: Host;
+  readonly installation: Installation;
+  readonly rollback: Rollback | null;
+  readonly cluster: string | null;
+  /** Resolves with null when the machine is healthy, or with the reason why it is not. */
+  wait(): Promise<string | null>;
+}
+
+export async function beginChange({
+  host,
+  installation,
+  rollback,
+  cluster,
+}: Change): Promise<void> {
+  if (rollback !== null) await host.saveRollback(rollback);
+  await host.install(installation, cluster);
+  await host.restart();
+}
+
+/** The machine did not come back. `isRestored`: it is healthy again with what it had before. */
+export class ChangeFailed extends InstallError {
+  readonly isRestored: boolean;
+
+  constructor(message: string, log: string, isRestored: boolean) {
+    super('machineFailed', message, log);
+    this.isRestored = isRestored;
+  }
+}
+
+/** Waits for the machine. If it does not come back, restores it and rejects with ChangeFailed. */
+export async function awaitChange(change: Change): Promise<void> {
+  const { host, installation, rollback, cluster, wait } = change;
+  const problem = await wait();
+  if (problem === null) return;
+  const failure = `${host.machine.name} did not become healthy: ${problem}`;
+  const log = await host.readLog();
+  if (rollback === null) throw new ChangeFailed(failure, log, false);
+  const isSame =
+    rollback.release === installation.release && rollback.settings === installation.settings;
+  if (isSame) throw new ChangeFailed(failure, log, false);
+  report(host.machine, `${problem}, so its previous release and settings are being restored`);
+  await host.install(rollback, cluster);
+  await host.restart();
+  const remaining = await wait();
+  if (remaining === null) await host.confirm(null);
+  throw new ChangeFailed(
+    `${failure}. Its previous release and settings were restored, ${remaining === null ? 'and it is healthy again' : `but that did not help (${remaining})`}`,
+    log,
+    remaining === null,
+  );
+}
+
+export async function finishChange(change: Change): Promise<void> {
+  await awaitChange(change);
+  await change.host.confirm(change.rollback?.release ?? null);
+  report(change.host.machine, 'healthy');
+}
+
+/** Like `Promise.all`, but it rejects only when all work has ended, so that none is left running. */
+export async function settleAll(work: readonly Promise<unknown>[]): Promise<void> {
+  for (const result of await Promise.allSettled(work))
+    if (result.status === 'rejected') throw result.reason;
+}

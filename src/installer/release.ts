@@ -1,0 +1,172 @@
+/** Turns the `package` of the file into an archive that runs on a machine without npm or internet. */
+import { execFile } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import {
+  createWriteStream,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { dirname, join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import { isDeepStrictEqual, promisify } from 'node:util';
+import { createGzip } from 'node:zlib';
+import tar from 'tar-stream';
+import { isWindows } from '../../system/platform.js';
+import { packageRoot } from '../shared/package.js';
+import { invalidConfig } from '../terminal/exit.js';
+import { getCached, hashFile } from './cache.js';
+import { InstallError } from './errors.js';
+import { isOlder } from './facts.js';
+import { ARCHITECTURES, type Architecture, type ClusterFile } from './file.js';
+import { openRuntime, type Runtime, readArchive } from './runtime.js';
+
+/** The scripts in host.ts work with this release and all later ones. */
+const OLDEST_RELEASE = '0.6.0';
+
+export interface Release {
+  readonly version: string;
+  /** The name of its directory on a machine. It is the same on every colleague's computer. */
+  getId(architecture: Architecture): string;
+  getRuntime(architecture: Architecture): Runtime;
+  /** Returns the path of a .tar.gz with node_modules, which fits every architecture. */
+  pack(): Promise<string>;
+}
+
+interface Manifest {
+  readonly name?: string;
+  readonly version?: string;
+  readonly dependencies?: Readonly<Record<string, string>>;
+}
+
+const readManifest = (directory: string): Manifest =>
+  JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'));
+
+export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): Promise<Release> {
+  const path =
+    'path' in file.package ? file.package.path : await fetchPackage(file.package.version);
+  const checksum = await hashFile(path, 'package');
+  const files = new Map<string, Buffer>();
+  await readArchive(path, async ({ name }, content) =>
+    files.set(name.replace(/^[^/]+\//, ''), await buffer(content)),
+  ).catch((error: Error) => {
+    throw invalidConfig(`package: ${path} is not a file that npm pack has made (${error.message})`);
+  });
+  const {
+    name,
+    version = '',
+    dependencies = {},
+  }: Manifest = JSON.parse(String(files.get('package.json') ?? '{}'));
+  if (name !== 'quorate' || !/^[\w.+-]+$/.test(version) || !files.has('dist/bin/quorate.js'))
+    throw invalidConfig(`package: ${path} is not a release of Quorate`);
+  if (isOlder(version, OLDEST_RELEASE))
+    throw invalidConfig(
+      `package: this command installs only release ${OLDEST_RELEASE} and newer, but ${path} is ${version}`,
+    );
+  const runtimes = new Map<Architecture, Runtime>();
+  for (const architecture of ARCHITECTURES)
+    runtimes.set(architecture, await openRuntime(architecture, file.node[architecture]));
+  const getRuntime = (architecture: Architecture): Runtime => runtimes.get(architecture) as Runtime;
+  let packed: Promise<string> | null = null;
+  return {
+    version,
+    getRuntime,
+    getId(architecture) {
+      // The pinned Node.js is left out, or a colleague with a newer command would restart everything.
+      const node = file.node[architecture] === undefined ? '' : getRuntime(architecture).id;
+      return `${version}-${createHash('sha256')
+        .update(checksum + node)
+        .digest('hex')
+        .slice(0, 12)}`;
+    },
+    pack: () =>
+      (packed ??= getCached(`quorate-${version}-${checksum.slice(0, 12)}.tar.gz`, (directory) =>
+        packRelease(files, dependencies, directory),
+      )),
+  };
+}
+
+const fetchPackage = (version: string): Promise<string> =>
+  getCached(`quorate-${version}.tgz`, async (directory) => {
+    await runNpm(`download release ${version}`, directory, ['pack', `quorate@${version}`]);
+    return join(directory, `quorate-${version}.tgz`);
+  });
+
+async function runNpm(what: string, cwd: string, args: readonly string[]): Promise<void> {
+  const all = [...args, '--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error'];
+  await promisify(execFile)('npm', all, { cwd, shell: isWindows }).catch((error) => {
+    throw new InstallError(
+      'releaseUnavailable',
+      `npm could not ${what}`,
+      error.stderr || error.message,
+    );
+  });
+}
+
+async function packRelease(
+  files: ReadonlyMap<string, Buffer>,
+  dependencies: NonNullable<Manifest['dependencies']>,
+  directory: string,
+): Promise<string> {
+  // Usually this program has the same dependencies as the package, and then no registry is needed.
+  let source = packageRoot();
+  if (!isDeepStrictEqual(readManifest(source).dependencies, dependencies)) {
+    source = directory;
+    writeFileSync(join(directory, 'package.json'), JSON.stringify({ private: true, dependencies }));
+    await runNpm('install the dependencies of the package', directory, ['install', '--no-global']);
+  }
+  const archive = tar.pack();
+  const add = (name: string, content: Buffer): unknown =>
+    archive.entry({ name, mode: 0o644 }, content);
+  for (const [name, content] of files) add(`node_modules/quorate/${name}`, content);
+  for (const [target, folder] of placeDependencies(source))
+    for (const name of listFiles(folder))
+      add(`${target}/${name}`, readFileSync(join(folder, name)));
+  archive.finalize();
+  const path = join(directory, 'release.tar.gz');
+  await pipeline(archive, createGzip(), createWriteStream(path));
+  return path;
+}
+
+/** The files of one package, without the packages inside of it. */
+const listFiles = (folder: string, prefix = ''): string[] =>
+  readdirSync(join(folder, prefix)).flatMap((name) => {
+    if (name === 'node_modules') return [];
+    const path = `${prefix}${name}`;
+    return statSync(join(folder, path)).isDirectory() ? listFiles(folder, `${path}/`) : [path];
+  });
+
+/**
+ * Maps paths in the archive to the folders of all packages that `root` needs, however npm, pnpm or
+ * Yarn has laid them out. A package goes to the top, unless another version of it is found first.
+ */
+export function placeDependencies(root: string): Map<string, string> {
+  const placed = new Map<string, string>();
+  // `scopes` are the folders in which Node.js will look for the dependencies, nearest first.
+  const queue = [{ folder: realpathSync(root), scopes: ['node_modules'] }];
+  for (const { folder, scopes } of queue)
+    for (const name of Object.keys(readManifest(folder).dependencies ?? {})) {
+      const found = findPackage(folder, name);
+      const visible = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
+      if (visible === found) continue;
+      const outer = visible === undefined ? ['node_modules'] : scopes;
+      const target = `${outer[0]}/${name}`;
+      placed.set(target, found);
+      queue.push({ folder: found, scopes: [`${target}/node_modules`, ...outer] });
+    }
+  return placed;
+}
+
+function findPackage(from: string, name: string): string {
+  const path = join(from, 'node_modules', name);
+  if (existsSync(join(path, 'package.json'))) return realpathSync(path);
+  if (dirname(from) !== from) return findPackage(dirname(from), name);
+  throw new InstallError(
+    'releaseUnavailable',
+    `The package ${name} is missing on this computer. Install Quorate again.`,
+  );
+}

@@ -1,0 +1,153 @@
+/** Gets Node.js for the machines, from a file or from its makers. */
+import { createHash } from 'node:crypto';
+import { createReadStream, createWriteStream } from 'node:fs';
+import { join } from 'node:path';
+import type { Readable } from 'node:stream';
+import { buffer } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import { createGunzip, createGzip } from 'node:zlib';
+import tar from 'tar-stream';
+import { invalidConfig } from '../terminal/exit.js';
+import { print } from '../terminal/output.js';
+import { getCached, hashFile } from './cache.js';
+import { InstallError } from './errors.js';
+import type { Architecture } from './file.js';
+
+export interface NodeDownload {
+  readonly baseUrl: string;
+  readonly version: string;
+  /** The SHA-256 of each .tar.gz for Linux, as in the SHASUMS256.txt of the release. */
+  readonly checksums: Readonly<Record<Architecture, string>>;
+}
+
+export const PINNED_NODE: NodeDownload = {
+  baseUrl: 'https://nodejs.org/dist',
+  version: '24.21.0',
+  checksums: {
+    x64: '6e1db87ef58b8819e5d5402eff1536491b18edd8eb7bee5ef7897876e88dc5ff',
+    arm64: '724282c3b43aec998aa9527380465b45d229e021b58035f5f4f63095eabfe5d5',
+  },
+};
+const DOWNLOAD_TIMEOUT_MS = 15 * 60_000;
+
+export interface Runtime {
+  /** The name of its directory on the machines. */
+  readonly id: string;
+  /** Returns the path of the compressed executable. It may have to download Node.js. */
+  pack(): Promise<string>;
+}
+
+/** `file` is an official .tar.gz or an executable. Without it, Node.js will be downloaded. */
+export async function openRuntime(
+  architecture: Architecture,
+  file: string | undefined,
+  download = PINNED_NODE,
+): Promise<Runtime> {
+  const checksum =
+    file === undefined ? download.checksums[architecture] : await hashFile(file, 'node');
+  const id = `${architecture}-${checksum.slice(0, 12)}`;
+  const create = async (directory: string): Promise<string> => {
+    const source =
+      file ?? (await downloadNode(download, architecture, join(directory, 'download')));
+    const executable = (await isGzip(source))
+      ? await extractNode(source, join(directory, 'node'))
+      : source;
+    await requireArchitecture(executable, architecture, source);
+    const packed = join(directory, 'node.gz');
+    await pipeline(
+      createReadStream(executable),
+      createGzip({ level: 1 }),
+      createWriteStream(packed),
+    );
+    return packed;
+  };
+  let packed: Promise<string> | null = null;
+  return { id, pack: () => (packed ??= getCached(`node-${id}.gz`, create)) };
+}
+
+async function downloadNode(
+  { baseUrl, version, checksums }: NodeDownload,
+  architecture: Architecture,
+  path: string,
+): Promise<string> {
+  const url = `${baseUrl}/v${version}/node-v${version}-linux-${architecture}.tar.gz`;
+  const hash = createHash('sha256');
+  print(`Downloading ${url}`);
+  try {
+    const { ok, status, body } = await fetch(url, {
+      signal: AbortSignal.timeout(DOWNLOAD_TIMEOUT_MS),
+    });
+    if (!ok || body === null) throw new Error(`HTTP status ${status}`);
+    const hashed = async function* () {
+      for await (const chunk of body) {
+        hash.update(chunk);
+        yield chunk;
+      }
+    };
+    await pipeline(hashed, createWriteStream(path));
+  } catch (error) {
+    const { message, cause } = error as Error;
+    throw new InstallError(
+      'releaseUnavailable',
+      `Node.js could not be downloaded from ${url} (${(cause as Error | undefined)?.message ?? message}). Download that file in another way, and name it under node in the cluster's file.`,
+    );
+  }
+  const checksum = hash.digest('hex');
+  if (checksum === checksums[architecture]) return path;
+  throw new InstallError(
+    'releaseUnavailable',
+    `The download of ${url} has the checksum ${checksum} instead of ${checksums[architecture]}, so it was not used. Check whether a proxy has changed it.`,
+  );
+}
+
+const readStart = (path: string): Promise<Buffer> => buffer(createReadStream(path, { end: 19 }));
+const isGzip = async (path: string): Promise<boolean> =>
+  (await readStart(path)).toString('hex', 0, 2) === '1f8b';
+
+/** Calls `read` for each file in a .tar.gz. `read` must consume the content. */
+export async function readArchive(
+  path: string,
+  read: (header: tar.Headers, content: Readable) => Promise<unknown>,
+): Promise<void> {
+  const extract = tar.extract().on('entry', (header, content, next) => {
+    if (header.type === 'file')
+      read(header, content).then(
+        () => next(),
+        (error) => extract.destroy(error),
+      );
+    else content.resume().on('end', next);
+  });
+  await pipeline(createReadStream(path), createGunzip(), extract);
+}
+
+async function extractNode(archive: string, target: string): Promise<string> {
+  let isFound = false;
+  await readArchive(archive, ({ name }, content) => {
+    if (!/^[^/]+\/bin\/node$/.test(name)) return buffer(content);
+    isFound = true;
+    return pipeline(content, createWriteStream(target));
+  }).catch((error: Error) => {
+    throw invalidConfig(`node: ${archive} cannot be unpacked (${error.message})`);
+  });
+  if (!isFound) throw invalidConfig(`node: ${archive} does not contain bin/node`);
+  return target;
+}
+
+/** The values of `e_machine` in the header of an executable: elf(5). */
+const ELF_MACHINES: Record<Architecture, string> = { x64: '3e00', arm64: 'b700' };
+
+async function requireArchitecture(
+  path: string,
+  wanted: Architecture,
+  source: string,
+): Promise<void> {
+  const start = await readStart(path);
+  if (start.toString('latin1', 0, 4) !== '\x7fELF')
+    throw invalidConfig(
+      `node: ${source} must be a .tar.gz of Node.js for Linux, or its executable`,
+    );
+  if (start.toString('hex', 18, 20) !== ELF_MACHINES[wanted])
+    throw invalidConfig(
+      `node: ${source} is not built for ${wanted}, which a machine needs. Name a file for each architecture, as in node: { x64: FILE, arm64: FILE }`,
+    );
+}

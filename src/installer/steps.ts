@@ -1,0 +1,397 @@
+/** Carries out the steps of a plan. Each step asks the cluster again just before it disturbs anything. */
+import { mkdirSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
+import pLimit from 'p-limit';
+import { clusterDigest } from '../client/fetch-ca.js';
+import { saveBackup } from '../manager/backup/file.js';
+import { MAX_VOTERS } from '../manager/members/reconcile.js';
+import { SECRET_LENGTH } from '../protocol/token.js';
+import { systemClock } from '../shared/clock.js';
+import { randomString, systemRandom } from '../shared/random.js';
+import { print } from '../terminal/output.js';
+import { type ClusterApi, ignore } from './api.js';
+import { InstallError, refuseIfAny } from './errors.js';
+import {
+  findManager,
+  findNode,
+  findProblem,
+  isConnected,
+  isVoter,
+  type Reached,
+  type Rollback,
+  type UnitFacts,
+} from './facts.js';
+import type { ClusterFile } from './file.js';
+import { report, waitFor, waitForUnit } from './health.js';
+import type { Host } from './host.js';
+import { runsManager, runsWorker } from './layout.js';
+import { listNames, type Plan, type Situation, type Start, type Step } from './plan.js';
+import { planProbes, probePorts } from './ports.js';
+import {
+  awaitChange,
+  beginChange,
+  type Change,
+  ChangeFailed,
+  findRollback,
+  finishChange,
+  found,
+  packFor,
+  settleAll,
+  upload,
+} from './provision.js';
+import type { Release } from './release.js';
+
+const JOIN_TOKEN_TTL = '10m';
+const JOIN_ROLES = { agent: 'admin', manager: 'manager', worker: 'worker' } as const;
+const MACHINES_AT_ONCE = 8;
+const NO_LEADER = 'the cluster has no leader';
+
+export interface RunContext {
+  readonly file: ClusterFile;
+  readonly release: Release;
+  readonly hosts: ReadonlyMap<string, Host>;
+  readonly api: ClusterApi;
+  /** How long one machine may take to become healthy. */
+  readonly timeoutMs: number;
+  readonly recoveryKeyFile: string | undefined;
+  readonly backupDir: string | undefined;
+}
+
+export class StepRunner {
+  /** The failures of workers, after which the run has continued. */
+  readonly failures: InstallError[] = [];
+  /** Set if this run has created the cluster. */
+  firstToken: string | null = null;
+  readonly #context: RunContext;
+  readonly #situation: Situation;
+  readonly #limit = pLimit(MACHINES_AT_ONCE);
+
+  constructor(context: RunContext, situation: Situation) {
+    this.#context = context;
+    this.#situation = situation;
+  }
+
+  async run({ steps, isPartial }: Plan): Promise<void> {
+    // A download that fails, or a closed port, should end the run before it has changed anything.
+    for (const machine of steps.flatMap((step) => (step.kind === 'upload' ? step.machines : [])))
+      await packFor(machine, this.#context.release);
+    // The prepare script may be what opens the ports.
+    await this.#prepare(steps.filter((step) => step.kind === 'prepare'));
+    // New machines, and their prepare scripts, are not part of a partial plan.
+    if (!isPartial)
+      refuseIfAny(await probePorts(planProbes(this.#situation.reached), (m) => this.#host(m)));
+    const queue = steps.filter((step) => step.kind !== 'prepare');
+    for (let step = queue.shift(); step !== undefined; step = queue.shift()) {
+      const [next] = queue;
+      if (isManagerRestart(step) && isManagerRestart(next) && (await this.#leads(step.machine)))
+        // The leader has changed since the plan was made.
+        step = queue.splice(0, 1, step)[0] as typeof step;
+      await this.#runStep(step, queue[0]);
+    }
+  }
+
+  async #runStep(
+    step: Exclude<Step, { kind: 'prepare' }>,
+    next: Step | undefined,
+  ): Promise<unknown> {
+    switch (step.kind) {
+      case 'upload':
+        return this.#forEach(step.machines, (m) => upload(this.#host(m), m, this.#context.release));
+      case 'check':
+        return this.#forEach(step.machines, async (machine) => {
+          await this.#host(machine).checkSettings(machine.wanted);
+          report(machine, 'its settings are valid');
+        });
+      case 'backup':
+        return this.#saveBackup();
+      case 'create':
+        return this.#create(step.machine);
+      case 'start':
+        return this.#situation.cluster.kind === 'led'
+          ? this.#start(step.starts)
+          : this.#revive(step.starts);
+      case 'confirm':
+        await this.#update(step.machine);
+        return finishChange(this.#toChange(step.machine, step.machine.facts.rollback));
+      case 'update':
+        return this.#update(step.machine);
+      case 'join':
+        await this.#join(step.machine).catch((error) => this.#tolerate(step.machine, error));
+        if (runsManager(step.machine) && !(next?.kind === 'join' && runsManager(next.machine)))
+          await this.#awaitVotes(step.machine);
+        return;
+      case 'restart':
+        return this.#restart(step.machine, step.isOutage);
+    }
+  }
+
+  #host({ name }: Reached): Host {
+    return this.#context.hosts.get(name) as Host;
+  }
+
+  #forEach(machines: readonly Reached[], act: (machine: Reached) => Promise<void>): Promise<void> {
+    return settleAll(machines.map((machine) => this.#limit(() => act(machine))));
+  }
+
+  /** A worker that was already down or empty must not block the changes of all other machines. */
+  #tolerate(machine: Reached, error: unknown): void {
+    const isOwnFault = error instanceof InstallError && error.code === 'machineFailed';
+    // If the previous settings work, the new ones would break the next machine as well.
+    if (runsManager(machine) || !isOwnFault || (error instanceof ChangeFailed && error.isRestored))
+      throw error;
+    report(machine, 'failed, and is skipped');
+    this.failures.push(error);
+  }
+
+  /** Waits until `findObstacle` finds none. Rejects if that takes too long. */
+  async #require(machine: Reached, what: string, findObstacle: () => Promise<string | null>) {
+    const obstacle = await waitFor(this.#host(machine), this.#context.timeoutMs, findObstacle);
+    if (obstacle !== null) throw new InstallError('machineFailed', `${what}: ${obstacle}.`);
+  }
+
+  async #leads({ name }: Reached): Promise<boolean> {
+    const members = await this.#context.api.readMembers(name);
+    return members !== null && findManager(members, name)?.role === 'leader';
+  }
+
+  async #prepare(steps: readonly Extract<Step, { kind: 'prepare' }>[]): Promise<void> {
+    const [path, checksum] = [
+      this.#context.file.prepare as string,
+      this.#situation.prepare as string,
+    ];
+    const prepare = async (machine: Reached, isServing: boolean): Promise<void> => {
+      const services = isServing ? await this.#countServices(machine) : {};
+      report(machine, 'running the prepare script');
+      await this.#host(machine).prepare(path, checksum);
+      const problem = isServing ? await this.#waitForHealth(machine, services) : null;
+      if (problem !== null)
+        throw new InstallError(
+          'machineFailed',
+          `${machine.name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
+        );
+      await this.#host(machine).markPrepared(checksum);
+    };
+    const idle = steps.filter(({ isServing }) => !isServing).map(({ machine }) => machine);
+    await this.#forEach(idle, (machine) => prepare(machine, false));
+    for (const { machine, isServing } of steps) if (isServing) await prepare(machine, true);
+  }
+
+  async #saveBackup(): Promise<void> {
+    const { api, backupDir } = this.#context;
+    const state = process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state');
+    const folder = backupDir ?? join(state, 'quorate', 'backups');
+    mkdirSync(folder, { recursive: true, mode: 0o700 });
+    const { clusterId } = await api.call('getCluster');
+    const time = new Date(systemClock.wallMs()).toISOString().replace(/[-:]|\.\d+/g, '');
+    const path = join(folder, `${clusterId}-before-${this.#situation.version}-${time}.backup`);
+    await saveBackup(path, await api.downloadBackup());
+    print(`A backup of the cluster is in ${path}.`);
+  }
+
+  #toChange(machine: Reached, rollback: Rollback | null, oldSession?: number): Change {
+    const { cluster } = this.#situation;
+    return {
+      host: this.#host(machine),
+      installation: machine.wanted,
+      rollback,
+      cluster: cluster.kind === 'led' ? clusterDigest(cluster.id) : machine.facts.cluster,
+      wait: () => this.#waitForHealth(machine, rollback?.services ?? {}, oldSession),
+    };
+  }
+
+  /** Asks the cluster, because systemd reports a process as started before it has joined. */
+  #waitForHealth(machine: Reached, services: Rollback['services'], oldSession?: number) {
+    const { api, timeoutMs } = this.#context;
+    return waitForUnit(this.#host(machine), timeoutMs, async (unit: UnitFacts) => {
+      const members = await api.readMembers(machine.name);
+      if (members === null) return NO_LEADER;
+      if (oldSession !== undefined && findNode(members, machine.name)?.session === oldSession)
+        return 'its worker is not registered';
+      return findProblem(machine, unit, members) ?? this.#findWeakService(services);
+    });
+  }
+
+  async #findWeakService(before: Rollback['services']): Promise<string | null> {
+    if (Object.keys(before).length === 0) return null;
+    const { services } = await this.#context.api.call('listServices');
+    const weak = services.find(
+      ({ id, counts }) =>
+        Object.hasOwn(before, id) &&
+        counts.healthy < Math.min(before[id] as number, counts.desired),
+    );
+    return weak === undefined
+      ? null
+      : `the service ${weak.id} has ${weak.counts.healthy} of ${weak.counts.desired} healthy instances`;
+  }
+
+  /** The services that have an instance on this machine, each with its healthy instances. */
+  async #countServices(machine: Reached): Promise<Rollback['services']> {
+    if (!runsWorker(machine)) return {};
+    const { api } = this.#context;
+    const local = new Set((await api.listRunning(machine.name)).map(({ serviceId }) => serviceId));
+    const { services } = await api.call('listServices');
+    return Object.fromEntries(
+      services.filter(({ id }) => local.has(id)).map(({ id, counts }) => [id, counts.healthy]),
+    );
+  }
+
+  async #update(machine: Reached): Promise<void> {
+    const { host, installation, cluster } = this.#toChange(machine, null);
+    await host.install(installation, cluster);
+    await host.enable();
+    report(machine, 'its files are up to date');
+  }
+
+  async #create(machine: Reached): Promise<void> {
+    const change = this.#toChange(machine, null);
+    await change.host.install(machine.wanted, null);
+    if (!machine.facts.isFounding)
+      this.firstToken = await found(change.host, this.#context.recoveryKeyFile);
+    await change.host.restart();
+    await finishChange(change);
+  }
+
+  #createJoinToken({ name, role }: Reached) {
+    const body = {
+      name: `join-${name}-${randomString(systemRandom, 4)}`,
+      role: JOIN_ROLES[role],
+      ttl: JOIN_TOKEN_TTL,
+      secret: randomString(systemRandom, SECRET_LENGTH),
+    };
+    this.#context.hosts.get(name)?.assertMayChange();
+    return this.#context.api.call('createToken', { body });
+  }
+
+  async #join(machine: Reached): Promise<void> {
+    const { api } = this.#context;
+    const change = this.#toChange(machine, null);
+    const { host } = change;
+    report(machine, 'joining the cluster');
+    await host.install(machine.wanted, machine.facts.record?.cluster ?? null);
+    const isEmpty = await host.stopIfEmpty();
+    if (isEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
+    const { id, token } = await this.#createJoinToken(machine);
+    const { managers } = await api.call('listManagers');
+    const leader = managers.find(({ role }) => role === 'leader')?.api as string;
+    await (isEmpty ? host.join(leader, token) : host.writeToken(token));
+    await host.restart();
+    await finishChange(change);
+    // Revoking the token of a worker would lock that worker out.
+    if (runsManager(machine))
+      await api.call('revokeToken', { params: { id } }).catch(ignore('tokenNotFound'));
+  }
+
+  /** The name of a node belongs to the key on the old disk. Without this, the worker gets a suffix. */
+  async #freeNodeName(machine: Reached): Promise<void> {
+    const { api } = this.#context;
+    const { name } = machine;
+    await this.#require(machine, `${name} cannot take its name back`, async () => {
+      const members = await api.readMembers(name);
+      if (members === null) return NO_LEADER;
+      const isLost = (findNode(members, name)?.state ?? 'lost') === 'lost';
+      return isLost ? null : 'the previous worker of this name is not lost yet';
+    });
+    this.#host(machine).assertMayChange();
+    await api.call('removeNode', { params: { id: name } }).catch(ignore('nodeNotFound'));
+  }
+
+  /** New managers get their votes in pairs, shortly after they have caught up. */
+  #awaitVotes(last: Reached): Promise<void> {
+    const { reached } = this.#situation;
+    const joined = reached.filter(({ facts }) => !facts.hasData).map(({ name }) => name);
+    return this.#require(last, 'The new managers have not got their votes', async () => {
+      const managers = (await this.#context.api.readMembers(last.name))?.managers;
+      if (managers === undefined) return NO_LEADER;
+      const waiting = managers.filter(
+        ({ name, role }) => role === 'learner' && joined.includes(name),
+      );
+      const isDone = waiting.length < 2 || managers.filter(isVoter).length >= MAX_VOTERS;
+      return isDone ? null : `${listNames(waiting)} do not vote yet`;
+    });
+  }
+
+  /** Starts the members that are down in a cluster that has a leader. */
+  async #start(starts: readonly Start[]): Promise<void> {
+    const returned: Reached[] = [];
+    await settleAll(
+      starts.map(async ({ machine }) => {
+        const members = await this.#context.api.readMembers(machine.name);
+        // A manager that has come back since the plan was made may be needed for the majority.
+        if (runsManager(machine) && (members === null || isConnected(members, machine.name)))
+          if ((await this.#host(machine).readUnit()).state === 'running')
+            return returned.push(machine);
+        const isKnown = members !== null && findNode(members, machine.name) !== undefined;
+        const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !isKnown;
+        return this.#startOne(machine, needsToken).catch((error) => this.#tolerate(machine, error));
+      }),
+    );
+    for (const machine of returned) await this.#restart(machine, false);
+  }
+
+  /** `needsToken`: the machine may have been interrupted while it joined, and its token has expired. */
+  async #startOne(machine: Reached, needsToken: boolean): Promise<void> {
+    const change = this.#toChange(machine, findRollback(machine, {}));
+    report(machine, 'starting');
+    if (needsToken) await change.host.writeToken((await this.#createJoinToken(machine)).token);
+    await beginChange(change);
+    await finishChange(change);
+  }
+
+  /** Starts the managers of a cluster without a leader. None can be healthy before the others run. */
+  async #revive(starts: readonly Start[]): Promise<void> {
+    const { api, timeoutMs } = this.#context;
+    const revive = async ({ machine, installation }: Start): Promise<void> => {
+      const host = this.#host(machine);
+      const findSilence = async () =>
+        (await api.askManager(host)) === null ? 'its manager does not answer' : null;
+      const change: Change = {
+        ...this.#toChange(machine, findRollback(machine, {})),
+        installation,
+        wait: () => waitForUnit(host, timeoutMs, findSilence),
+      };
+      report(machine, 'starting');
+      await beginChange(change);
+      // The other managers may be a majority. The next plan deals with a manager that has failed.
+      await awaitChange(change).catch((error) => {
+        if (!(error instanceof ChangeFailed) || error.isRestored) throw error;
+        report(machine, 'does not start');
+      });
+    };
+    await settleAll(starts.map(revive));
+  }
+
+  async #restart(machine: Reached, isOutage: boolean): Promise<void> {
+    const { api } = this.#context;
+    const services = await this.#countServices(machine);
+    if (runsManager(machine))
+      await this.#require(machine, `${machine.name} was not restarted`, () =>
+        this.#findRisk(machine, isOutage),
+      );
+    const members = await api.readMembers(machine.name);
+    const oldSession = members === null ? undefined : findNode(members, machine.name)?.session;
+    const change = this.#toChange(machine, findRollback(machine, services), oldSession);
+    report(
+      machine,
+      isOutage ? 'restarting. The cluster is unavailable until it is back' : 'restarting',
+    );
+    await beginChange(change);
+    await finishChange(change);
+  }
+
+  /** Returns why this manager must not stop now, or null. */
+  async #findRisk({ name }: Reached, isOutage: boolean): Promise<string | null> {
+    const { api } = this.#context;
+    const { managers } = await api.call('listManagers');
+    // With five voters, `ok-to-stop` would approve a second failure.
+    const down = managers.filter(
+      (other) => isVoter(other) && other.silentMs > 0 && other.name !== name,
+    );
+    if (down.length > 0) return `these managers are down: ${listNames(down)}`;
+    const { ok, code, reason } = await api.call('okToStopManager', { params: { id: name } });
+    return ok || (isOutage && code === 'quorumAtRisk') ? null : (reason ?? 'the cluster needs it');
+  }
+}
+
+const isManagerRestart = (step: Step | undefined): step is Extract<Step, { kind: 'restart' }> =>
+  step?.kind === 'restart' && runsManager(step.machine);

@@ -1,0 +1,57 @@
+import type { Histogram } from '../../metrics/histogram.js';
+import { MetricsPage } from '../../metrics/page.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Replies } from '../api/http/replies.js';
+import type { HttpStats } from '../api/http/server.js';
+import type { BackupSchedule } from '../backup/schedule.js';
+import type { TcpTransport } from '../peers/peers.js';
+import type { Replica } from '../replica/replica.js';
+import type { DiskWatch } from '../shared/disk-watch.js';
+import { addBackupMetrics } from './backups.js';
+import { addLeaderMetrics } from './leader.js';
+import { addHttpMetrics, addPeerMetrics } from './network.js';
+import { addNodeMetrics } from './nodes.js';
+import { addProcessMetrics } from './process.js';
+import { addQueueMetrics } from './queues.js';
+import { addProposalMetrics, addRaftMetrics } from './raft.js';
+import { addServiceMetrics } from './services.js';
+import { addNodeHealth, addStateMetrics, addTaskTotals } from './state.js';
+import { addStorageMetrics } from './storage.js';
+
+export interface MetricsSources {
+  readonly replica: Replica;
+  readonly transport: TcpTransport;
+  readonly responses: Replies['counts'];
+  /** Null until the HTTP server is loaded. */
+  readonly http: () => HttpStats | null;
+  readonly writeSeconds: Histogram;
+  /** Null if this manager makes no backups by itself. */
+  readonly backups: BackupSchedule | null;
+  readonly disk: DiskWatch;
+  readonly version: string;
+  readonly clock: Clock;
+}
+
+/**
+ * Creates the page that a manager serves at /metrics. Each file of this folder adds the metrics of
+ * one subject. PERF: hot paths only increment plain numbers, and each scrape reads those numbers.
+ */
+export function createMetrics(sources: MetricsSources): MetricsPage {
+  const { replica, clock } = sources;
+  const page = new MetricsPage(sources.version);
+  addTaskTotals(page, replica);
+  addQueueMetrics(page, replica);
+  addServiceMetrics(page, replica);
+  addNodeMetrics(page, replica);
+  addNodeHealth(page, replica);
+  addStateMetrics(page, replica);
+  addRaftMetrics(page, replica);
+  addProposalMetrics(page, replica);
+  addLeaderMetrics(page, replica, clock);
+  addBackupMetrics(page, replica, sources.backups);
+  addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
+  addPeerMetrics(page, replica, sources.transport);
+  addHttpMetrics(page, sources.http, sources.responses);
+  addProcessMetrics(page, replica, clock);
+  return page;
+}

@@ -1,0 +1,87 @@
+import type { MetricsPage, Sample } from '../../metrics/page.js';
+import type { Clock } from '../../shared/clock.js';
+import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.js';
+import type { Replica } from '../replica/replica.js';
+import { listHandlers } from './queues.js';
+import { lacksState, toSamples } from './samples.js';
+
+const MAX_NAMED_SCHEDULES = 50;
+
+/** Adds the work of leaders. Each manager counts its own work, so queries must sum over all managers. */
+export function addLeaderMetrics(
+  { counter, gauge, register }: MetricsPage,
+  replica: Replica,
+  clock: Clock,
+): void {
+  const leaderCounts = replica.role.counts;
+  counter(
+    'tasks_finished_total',
+    'Tasks that finished while this manager was the leader, by outcome and handler',
+    ['handler', 'outcome'],
+    () => {
+      leaderCounts.ends.declare(listHandlers(replica.state));
+      return [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
+        Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
+      );
+    },
+  );
+  register(leaderCounts.waitSeconds);
+  register(leaderCounts.runSeconds);
+  counter(
+    'workflows_finished_total',
+    'Workflows and arrays that finished while this manager was the leader',
+    ['outcome'],
+    () => toSamples('outcome', leaderCounts.workflows),
+  );
+  gauge('workflows_unfinished', 'Workflows and arrays that have not finished', () =>
+    lacksState(replica) ? [] : replica.state.graph.workflows.size,
+  );
+  gauge(
+    'workflow_updates_pending',
+    'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
+    () => (lacksState(replica) ? [] : replica.state.graph.pendingWork.items.length),
+  );
+  counter(
+    'preemptions_total',
+    `Jobs that were preempted while this manager was the leader, by the queue of the task or service that needed their room; queues beyond ${MAX_NAMED_PREEMPTORS} are counted as (others)`,
+    ['for_queue'],
+    () => toSamples('for_queue', Object.fromEntries(leaderCounts.preemptions)),
+  );
+  counter(
+    'schedule_runs_skipped_total',
+    'Scheduled runs for which no task was submitted while this manager was the leader',
+    ['reason'],
+    () => toSamples('reason', leaderCounts.skippedRuns),
+  );
+  gauge(
+    'schedules_failing',
+    `1 for each schedule that no longer succeeds; those beyond ${MAX_NAMED_SCHEDULES} are counted as (others)`,
+    ['schedule'],
+    () => {
+      if (lacksState(replica)) return [];
+      const { failing } = replica.state.schedules;
+      const ids = Array.from(failing, ({ id }) => id).sort();
+      const samples = ids
+        .slice(0, MAX_NAMED_SCHEDULES)
+        .map((schedule): Sample => [{ schedule }, 1]);
+      return [...samples, [{ schedule: '(others)' }, failing.size - samples.length]];
+    },
+  );
+  counter(
+    'nodes_lost_total',
+    'Nodes that this manager declared lost',
+    () => leaderCounts.nodesLost,
+  );
+  gauge(
+    'raft_lag_seconds',
+    'For each other manager, the age of the newest log entry that it has; on the leader only',
+    ['manager'],
+    () =>
+      [...replica.membership.lag.read(clock.nowMs())].map(
+        ([id, ms]): Sample => [
+          { manager: replica.members.entry(id)?.name ?? String(id) },
+          ms / 1000,
+        ],
+      ),
+  );
+}

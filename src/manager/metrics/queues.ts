@@ -1,0 +1,131 @@
+import { collectQueueNames, countDemand, listQueueNames } from '../../cluster/queries/queues.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { MetricsPage, Sample } from '../../metrics/page.js';
+import { handlerOf } from '../../model/model.js';
+import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
+import { MAX_QUEUE_LABELS } from '../leadership/leader-counts.js';
+import type { Replica } from '../replica/replica.js';
+
+/** The label of the queues beyond MAX_QUEUE_LABELS, except for their demand. No real name has brackets. */ import { oncePerScrape } from './samples.js';
+
+const OTHERS = '(others)';
+
+/** The handlers of unfinished jobs, then those of workers, with repeats. null stands for programs. */
+export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string | null> {
+  for (const { classes } of queues.byName.values())
+    for (const { run } of classes) yield handlerOf(run);
+  for (const { capabilities } of nodes.values()) {
+    if (capabilities === null || capabilities.programs || capabilities.containers) yield null;
+    yield* capabilities?.handlers ?? [];
+  }
+}
+
+/** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
+export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
+  const read = oncePerScrape(() => readQueues(replica));
+  const sumBy = (label: string, field: 'counts' | 'pendingReasons') => (): Sample[] =>
+    read().flatMap(([queue, views]) => {
+      const sums = new Map<string, number>();
+      for (const view of views)
+        for (const [key, count] of Object.entries(view[field]))
+          sums.set(key, (sums.get(key) ?? 0) + count);
+      return Array.from(sums, ([key, sum]): Sample => [{ queue, [label]: key }, sum]);
+    });
+  gauge(
+    'queue_tasks',
+    'Tasks by queue and state; finished tasks count for as long as they are kept; on the leader only',
+    ['queue', 'state'],
+    sumBy('state', 'counts'),
+  );
+  gauge(
+    'queue_pending_tasks',
+    'Pending tasks by queue and reason; on the leader only',
+    ['queue', 'reason'],
+    sumBy('reason', 'pendingReasons'),
+  );
+  gauge(
+    'queue_retrying_tasks',
+    'Tasks that wait for the next try after a failed attempt or step, by queue; on the leader only',
+    ['queue'],
+    () =>
+      read().map(
+        ([queue, views]): Sample => [
+          { queue },
+          views.reduce((sum, view) => sum + (view.retrying ?? 0), 0),
+        ],
+      ),
+  );
+  counter(
+    'queue_attempts_total',
+    `Attempts that ended while this manager was the leader, with the failed tries and successful retries of steps; postponed ones do not count, and queues beyond ${MAX_QUEUE_LABELS} are counted as (others)`,
+    ['queue', 'outcome'],
+    () => {
+      const { attempts } = replica.role.counts;
+      attempts.declare([...replica.state.queues.byName.keys(), ...listServedQueues(replica.state)]);
+      return [...attempts.byHandler].flatMap(([queue, counts]) =>
+        Object.entries(counts).map(([outcome, count]): Sample => [{ queue, outcome }, count]),
+      );
+    },
+  );
+  gauge(
+    'queue_failing',
+    `1 for each queue in which nearly all attempts fail; at most ${MAX_QUEUE_LABELS} queues, on the leader only`,
+    ['queue'],
+    () => {
+      const { leadership, recorder, state } = replica;
+      const failing = leadership === null ? [] : recorder.listFailing(state, replica.clusterMs());
+      return failing.slice(0, MAX_QUEUE_LABELS).map(({ name }): Sample => [{ queue: name }, 1]);
+    },
+  );
+  gauge(
+    'queue_demand_tasks',
+    'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
+    ['queue'],
+    () => {
+      const { leadership, state } = replica;
+      if (leadership === null) return [];
+      // An autoscaler may read a missing series as zero, so no queue with work shares a label.
+      const names = new Set(state.queues.byName.keys());
+      for (const name of [...listServedQueues(state), ...collectQueueNames(state)])
+        if (names.size < MAX_QUEUES) names.add(name);
+      const nowMs = replica.clusterMs();
+      return Array.from(names, (queue): Sample => [{ queue }, countDemand(state, queue, nowMs)]);
+    },
+  );
+  gauge(
+    'queue_oldest_due_age_seconds',
+    'How long the oldest due task of each queue has been waiting; on the leader only',
+    ['queue'],
+    () =>
+      read().map(
+        ([queue, views]): Sample => [
+          { queue },
+          views.reduce((max, view) => Math.max(max, view.oldestDueAgeMs), 0) / 1000,
+        ],
+      ),
+  );
+}
+
+/** The queues that workers serve by default. They begin at zero, as far as there is room. */
+function listServedQueues({ nodes }: ClusterState): Set<string> {
+  const names = new Set<string>();
+  for (const { capabilities } of nodes.values())
+    for (const name of capabilities?.handlers ?? []) names.add(name);
+  return names;
+}
+
+/** The queues under each label. Those with settings come first, then the fullest. */
+function readQueues({ leadership, state }: Replica): (readonly [string, QueueView[]])[] {
+  if (leadership === null) return [];
+  const rank = ({ settings, counts }: QueueView): number =>
+    settings === QUEUE_SETTINGS
+      ? counts.pending + counts.assigned + counts.running
+      : Number.MAX_VALUE;
+  const names = new Set(listQueueNames(state));
+  for (const name of listServedQueues(state)) if (names.size < MAX_QUEUE_LABELS) names.add(name);
+  const views = [...names].map((name): QueueView => leadership.countQueue(name));
+  const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
+  const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
+  return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];
+}

@@ -1,0 +1,76 @@
+import { findVolumeProblem } from '../../cluster/queries/volumes.js';
+import type { MetricsPage, Sample } from '../../metrics/page.js';
+import type { ServiceSummary } from '../../protocol/schemas/services.js';
+import { getProxySilentMs, hasRoute } from '../api/handlers/overview/proxy-alerts.js';
+import { toSummary } from '../api/handlers/services/views.js';
+import type { Replica } from '../replica/replica.js';
+import { oncePerScrape } from './samples.js';
+
+/**
+ * Adds the metrics by service. Only the leader exports them, like those of queues. A service has at
+ * most six series, and a cluster at most MAX_SERVICES services. Instances are never labels.
+ */
+export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Replica): void {
+  const read = oncePerScrape(() =>
+    replica.leadership === null
+      ? []
+      : Array.from(replica.state.services.byId.values(), (service) => toSummary(replica, service)),
+  );
+  const byService = (getValue: (summary: ServiceSummary) => number) => (): Sample[] =>
+    read().map((summary) => [{ service: summary.id }, getValue(summary)]);
+  gauge(
+    'service_desired_instances',
+    'How many instances each service should have; on the leader only',
+    ['service'],
+    byService(({ counts }) => counts.desired),
+  );
+  gauge(
+    'service_healthy_instances',
+    'Healthy instances of any version, by service; on the leader only',
+    ['service'],
+    byService(({ counts }) => counts.healthy),
+  );
+  gauge(
+    'service_blocked',
+    '1 while a service cannot start an instance that it needs; on the leader only',
+    ['service'],
+    byService(({ blocked, held }) => (blocked === null || held ? 0 : 1)),
+  );
+  gauge(
+    'service_rollout_state',
+    "1 for the state of each service's latest rollout: progressing, complete, rollingBack, rolledBack or failed; on the leader only",
+    ['service', 'state'],
+    () => read().map(({ id, rollout }): Sample => [{ service: id, state: rollout.state }, 1]),
+  );
+  gauge(
+    'service_rollout_failure_timestamp_seconds',
+    "When a service's latest rollout failed; 0 if it has not; on the leader only",
+    ['service'],
+    byService(({ rollout }) => (rollout.failure?.at ?? 0) / 1000),
+  );
+  gauge(
+    'proxy_silent_seconds',
+    'How long ago a proxy last fetched the routes; 0 if there never was a proxy, or no service has a route; on the leader only',
+    [],
+    (): Sample[] => {
+      if (replica.leadership === null) return [];
+      return [[{}, hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) / 1000 : 0]];
+    },
+  );
+  gauge(
+    'volume_ready',
+    '1 if tasks can start on a volume, else 0; on the leader only',
+    ['volume'],
+    () =>
+      Array.from(replica.leadership ? replica.state.volumes.byName : [], ([name, volume]) => [
+        { volume: name },
+        findVolumeProblem(replica.state, volume) === null ? 1 : 0,
+      ]),
+  );
+  counter(
+    'service_instance_failures_total',
+    'Instances that ended, turned unhealthy or were lost, since their service was created; on the leader only',
+    ['service'],
+    byService(({ failureCount }) => failureCount),
+  );
+}

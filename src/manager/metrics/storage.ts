@@ -1,0 +1,41 @@
+import type { Histogram } from '../../metrics/histogram.js';
+import type { MetricsPage } from '../../metrics/page.js';
+import type { Replica } from '../replica/replica.js';
+import type { DiskWatch } from '../shared/disk-watch.js';
+
+/** Adds the writes to the data directory, and the space that is left there. */
+export function addStorageMetrics(
+  { counter, gauge, register }: MetricsPage,
+  replica: Replica,
+  disk: DiskWatch,
+  writeSeconds: Histogram,
+): void {
+  register(writeSeconds);
+  counter(
+    'storage_write_bytes_total',
+    'Bytes of log entries written',
+    () => replica.stats.storage.entryBytes,
+  );
+  counter('storage_entries_total', 'Log entries written', () => replica.stats.storage.entries);
+  gauge(
+    'storage_free_bytes',
+    'Free space on the file system of the data directory',
+    () => disk.space?.freeBytes ?? [],
+  );
+  gauge(
+    'storage_size_bytes',
+    'The total size of the file system of the data directory',
+    () => disk.space?.sizeBytes ?? [],
+  );
+  gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>
+    replica.admission.disksNearlyFull ? 1 : 0,
+  );
+  gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () =>
+    disk.usedBytes(),
+  );
+  gauge(
+    'state_dirty_records',
+    'Changed records that are in the log, but not yet in the persisted state',
+    () => replica.stats.dirtyRecords,
+  );
+}

@@ -1,0 +1,256 @@
+import { execFile } from 'node:child_process';
+import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import type { Compactor } from '../../../storage/compactor.js';
+import { DATABASE, RESERVE, VOLUMES } from '../../../storage/directory.js';
+import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import {
+  type DiskLevel,
+  type DiskSpace,
+  getDiskLevel,
+  getDiskThresholds,
+  isAtLeast,
+  reserveBytes,
+} from './disk-space.js';
+
+const CHECK_INTERVAL_MS = 1000;
+/** For a disk that would take several times as long to fill. */
+const LONG_INTERVAL_MS = 4000;
+/** The fastest assumed fill rate (a snapshot). The disk is checked before that could fill it. */
+const MAX_BYTES_PER_MS = 1 << 20;
+const MIN_CHECK_INTERVAL_MS = 20;
+/** Compactions make the level swing, so an improvement is logged only after this long. */
+const LEVEL_HOLD_MS = 5000;
+/** The reserve file is created after this delay, so that short-lived managers never write one. */
+const RESERVE_AFTER_MS = 10_000;
+/** Space is reclaimed below this share of free disk, before the alert fires. */
+const RECLAIM_BELOW = 0.2;
+/** Space is also reclaimed when the database takes more than this share of the disk. */
+const RECLAIM_ABOVE = 0.1;
+/** While space is ample, the pause after a compaction is this multiple of its duration. */
+const RECLAIM_PAUSE_FACTOR = 10;
+const MAX_RECLAIM_PAUSE_MS = 20_000;
+
+/** The database on the watched disk. */
+export interface WatchedData {
+  backlogBytes(): number;
+  /** Whether there are other managers, which could send this one a snapshot. */
+  hasPeers(): boolean;
+  readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
+}
+
+/** Deletes the reserve file if the disk is out of space, because opening the database writes. */
+export async function releaseReserveForStartup(directory: string): Promise<void> {
+  try {
+    const { bavail, blocks, bsize } = await statfs(directory);
+    if (bavail * bsize < getDiskThresholds(blocks * bsize).full)
+      await unlink(join(directory, RESERVE));
+  } catch {
+    // There is no reserve, or opening the directory will report the problem.
+  }
+}
+
+/**
+ * Watches the free space of the data directory's disk, and keeps a reserve file there. When space
+ * runs out, half of it is released, so that the database can still write and compact. The other
+ * half is for a start after a failed write.
+ */
+export class DiskWatch {
+  /** Null if it could not be read. */
+  space: DiskSpace | null = null;
+  readonly #directory: string;
+  readonly #reserve: string;
+  readonly #maxReserveBytes: number;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  #timer: Timer | null = null;
+  #closed = false;
+  /** The worst recent level, and when it was last seen. */
+  #level: DiskLevel = 'ample';
+  #levelAt = 0;
+  /** The released part of the reserve. Not counted as free space, as it is taken back later. */
+  #releasedBytes = 0;
+  /** The largest size that the reserve file has had. It does not shrink with the data. */
+  #reservedBytes = 0;
+  /** The reserve file does not grow before this time. */
+  #growAt: number;
+  readonly #data: WatchedData;
+  #reclaiming = false;
+  #reclaimAt = 0;
+  #lastReclaimAt = Number.NEGATIVE_INFINITY;
+
+  constructor(
+    directory: string,
+    maxReserveBytes: number,
+    clock: Clock,
+    logger: Logger,
+    data: WatchedData,
+  ) {
+    this.#data = data;
+    this.#directory = directory;
+    this.#reserve = join(directory, RESERVE);
+    this.#maxReserveBytes = maxReserveBytes;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#growAt = clock.nowMs() + RESERVE_AFTER_MS;
+  }
+
+  async start(): Promise<void> {
+    await this.#check();
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#timer?.cancel();
+  }
+
+  /** The size of the data directory in bytes, without the reserve and an agent's volumes. */
+  usedBytes(): Promise<number> {
+    return getTreeSize(this.#directory, [RESERVE, VOLUMES]);
+  }
+
+  async #check(): Promise<void> {
+    try {
+      const { bavail, blocks, bsize } = await statfs(this.#directory);
+      const releasedBytes = Math.min(bavail * bsize, this.#releasedBytes);
+      this.space = {
+        freeBytes: bavail * bsize - releasedBytes,
+        releasedBytes,
+        sizeBytes: blocks * bsize,
+        backlogBytes: this.#data.backlogBytes(),
+        compactionBytes: this.#data.compactor.pendingBytes(),
+        snapshotBytes: this.#data.hasPeers() ? this.#data.compactor.totalBytes() : 0,
+      };
+      await this.#setLevel(this.space);
+      // Compact only with some space left, because running out during a compaction ends the
+      // process.
+      if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4)
+        void this.#reclaim(this.space);
+    } catch (error) {
+      this.space = null;
+      this.#logger.log(
+        'warn',
+        `the free space on the disk of ${this.#directory} cannot be read: ${(error as Error).message}`,
+      );
+    }
+    const fillMs =
+      this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
+    const intervalMs = fillMs > 4 * LONG_INTERVAL_MS ? LONG_INTERVAL_MS : CHECK_INTERVAL_MS;
+    const delayMs = Math.max(MIN_CHECK_INTERVAL_MS, Math.min(intervalMs, fillMs));
+    if (!this.#closed) this.#timer = atNextPeriod(this.#clock, delayMs, () => void this.#check());
+  }
+
+  async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
+    const startedAt = this.#clock.nowMs();
+    const worthwhile =
+      freeBytes < RECLAIM_BELOW * sizeBytes ||
+      this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
+    const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimAt);
+    if (!due || this.#reclaiming || this.#closed) return;
+    if (startedAt < this.#lastReclaimAt + CHECK_INTERVAL_MS) return;
+    this.#lastReclaimAt = startedAt;
+    this.#reclaiming = true;
+    await this.#data.compactor
+      .run()
+      .catch((error: Error) =>
+        this.#logger.log(
+          'warn',
+          `the database in ${this.#directory} cannot be compacted: ${error.message}`,
+        ),
+      );
+    this.#reclaiming = false;
+    this.#reclaimAt =
+      this.#clock.nowMs() +
+      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
+  }
+
+  async #setLevel(space: DiskSpace): Promise<void> {
+    const level = getDiskLevel(space);
+    if (isAtLeast(level, this.#level) || this.#clock.nowMs() > this.#levelAt + LEVEL_HOLD_MS) {
+      if (level !== this.#level)
+        this.#logger.log(
+          level === 'ample' ? 'info' : 'warn',
+          `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
+          { ...space },
+        );
+      this.#level = level;
+      this.#levelAt = this.#clock.nowMs();
+    }
+    const size = await getSize(this.#reserve);
+    this.#reservedBytes = Math.max(this.#reservedBytes, size);
+    const keptBytes = Math.floor(this.#reservedBytes / 2);
+    if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
+    else if (this.#clock.nowMs() >= this.#growAt) await this.#growReserve(space, size);
+  }
+
+  async #releaseReserve(size: number, keptBytes: number): Promise<void> {
+    await truncate(this.#reserve, keptBytes);
+    this.#releasedBytes = size - keptBytes;
+    this.#logger.log(
+      'warn',
+      `${this.#releasedBytes} bytes of the reserve file were released, so that the database can still write: free space on this disk`,
+      { file: this.#reserve },
+    );
+  }
+
+  /** `fallocate` reserves the blocks without writing them. */
+  async #growReserve({ freeBytes, sizeBytes }: DiskSpace, size: number): Promise<void> {
+    const { low } = getDiskThresholds(sizeBytes);
+    // Nothing may delay the next check of a disk that is filling up.
+    if (freeBytes < low) return;
+    const dataBytes = this.#data.compactor.totalBytes() + (await this.#getLogBytes());
+    const neededBytes = reserveBytes(dataBytes, sizeBytes, this.#maxReserveBytes);
+    const bytes = Math.max(neededBytes, this.#reservedBytes);
+    if (size >= bytes || freeBytes < 2 * bytes + low) return;
+    try {
+      await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
+      this.#releasedBytes = 0;
+    } catch (error) {
+      // A file system that can keep a reserve has failed only for the moment.
+      this.#growAt = size > 0 ? this.#clock.nowMs() + RESERVE_AFTER_MS : Number.POSITIVE_INFINITY;
+      await (size > 0 ? truncate(this.#reserve, size) : unlink(this.#reserve)).catch(() => {});
+      this.#logger.log(
+        'info',
+        `no reserve file of ${bytes} bytes can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
+      );
+    }
+  }
+
+  /** The size of LevelDB's log, which has the writes that are in no table yet. */
+  async #getLogBytes(): Promise<number> {
+    const folder = join(this.#directory, DATABASE);
+    let sum = 0;
+    for (const name of await readdir(folder).catch(() => []))
+      if (name.endsWith('.log')) sum += await getSize(join(folder, name));
+    return sum;
+  }
+}
+
+/** Skips directories that have disappeared meanwhile or cannot be read, such as lost+found. */
+async function getTreeSize(directory: string, excluded: readonly string[] = []): Promise<number> {
+  let sum = 0;
+  for (const entry of await readdir(directory, { withFileTypes: true }).catch(() => [])) {
+    if (excluded.includes(entry.name)) continue;
+    const path = join(directory, entry.name);
+    if (entry.isDirectory()) sum += await getTreeSize(path);
+    else if (entry.isFile()) sum += await getSize(path);
+  }
+  return sum;
+}
+
+/** 0 for a missing file: LevelDB may have deleted it meanwhile. */
+const getSize = (path: string): Promise<number> =>
+  stat(path).then(
+    ({ size }) => size,
+    () => 0,
+  );
+
+const LEVEL_TEXT: Record<DiskLevel, string> = {
+  ample: 'enough free space again',
+  low: 'little free space',
+  short: 'very little free space. If this is so on most managers, the cluster takes no new tasks',
+  out: 'almost no free space. If this is so on most managers, the cluster starts no tasks',
+  full: 'no free space. This manager stops following the leader, unless the quorum needs it',
+};

@@ -1,0 +1,90 @@
+import { mkdirSync, readFileSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { replaceFileSync } from '../../storage/files.js';
+import { createAddressPolicy } from '../client/learned-address.js';
+import { pinsCa } from '../protocol/token.js';
+
+/** For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine. */
+export type Tunnel = { readonly [manager: string]: string };
+
+/** A cluster that `quorate login` has stored. */
+export interface Context {
+  readonly managers: readonly string[];
+  /** Those of `managers` that the user gave and no manager advertises, such as a proxy's. */
+  readonly aliases?: readonly string[];
+  /** null if the managers require no token. */
+  readonly token: string | null;
+  /** Set if the managers can be reached only through SSH (ssh-tunnel.ts). */
+  readonly tunnel?: Tunnel;
+}
+
+export interface Contexts {
+  /** The name of the context that commands use, or null. */
+  readonly current: string | null;
+  readonly contexts: { readonly [name: string]: Context };
+}
+
+const NONE: Contexts = { current: null, contexts: {} };
+
+/** Follows the XDG base directory specification. */
+export const configDirectory = (): string =>
+  join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
+const contextsPath = (): string => join(configDirectory(), 'contexts.json');
+
+/** An unreadable file counts as empty, because every command reads it. A login replaces it. */
+export function readContexts(): Contexts {
+  try {
+    const { current, contexts } = JSON.parse(
+      readFileSync(contextsPath(), 'utf8'),
+    ) as Partial<Contexts>;
+    return typeof contexts === 'object' && contexts !== null
+      ? { current: current ?? null, contexts }
+      : NONE;
+  } catch {
+    return NONE;
+  }
+}
+
+/** Only its owner can read the file, because it has tokens. */
+export function writeContexts(contexts: Contexts): void {
+  const file = contextsPath();
+  mkdirSync(dirname(file), { recursive: true, mode: 0o700 });
+  replaceFileSync(file, `${JSON.stringify(contexts, null, 2)}\n`, 0o600);
+}
+
+/**
+ * Refreshes the managers of the current context, unless the list is from another cluster. It keeps
+ * its aliases, and the addresses that have just `answered`.
+ */
+export function updateContextManagers(
+  listed: readonly string[],
+  answered: readonly string[] = [],
+): void {
+  const { current, contexts } = readContexts();
+  const context = current === null ? undefined : contexts[current];
+  if (current === null || context === undefined) return;
+  const { allows } = createAddressPolicy(context.managers, !pinsCa(context.token));
+  const members = listed.map((address) => new URL(address).origin).filter(allows);
+  if (!context.managers.some((address) => members.includes(address))) return;
+  const kept = context.managers.filter(
+    (address) => context.aliases?.includes(address) || answered.includes(address),
+  );
+  const managers = [...new Set([...kept, ...members])];
+  if (
+    managers.length === context.managers.length &&
+    managers.every((address) => context.managers.includes(address))
+  )
+    return;
+  try {
+    writeContexts({ current, contexts: { ...contexts, [current]: { ...context, managers } } });
+  } catch {
+    // The command must work even on a full disk.
+  }
+}
+
+/** The cluster that commands use by default, or null without a login. */
+export function currentContext(): Context | null {
+  const { current, contexts } = readContexts();
+  return current === null ? null : (contexts[current] ?? null);
+}

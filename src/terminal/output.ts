@@ -1,0 +1,146 @@
+import { styleText } from 'node:util';
+import { stringifyJson } from '../model/json-numbers.js';
+import type { WallTime } from '../model/time.js';
+import { EXIT, formatErrorMessage } from './exit.js';
+
+/** Writes to the terminal: results to stdout, messages to stderr. */
+
+type Style = Parameters<typeof styleText>[0];
+type Stream = NodeJS.WriteStream;
+
+export const isTerminal = (stream: Stream): boolean => stream.isTTY === true;
+const coloured = (stream: Stream): boolean =>
+  isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
+
+/** Uses colour only on a terminal, and respects NO_COLOR. */
+export function colorize(stream: Stream, style: Style, text: string): string {
+  return coloured(stream) ? styleText(style, text, { validateStream: false }) : text;
+}
+
+export const terminalWidth = (stream: Stream): number =>
+  isTerminal(stream) ? stream.columns || 80 : Number.POSITIVE_INFINITY;
+
+export function print(line: string): void {
+  process.stdout.write(`${line}\n`);
+}
+
+/** One JSON value on one line. */
+export function printJson(value: unknown): void {
+  print(stringifyJson(value));
+}
+
+export function printStderr(line: string): void {
+  process.stderr.write(`${line}\n`);
+}
+
+/** The flag that makes a command print JSON instead of text for people. */
+export interface JsonFlag {
+  readonly json?: boolean | undefined;
+}
+
+/** Prints the result of a command: as JSON, or as text for people. */
+export function printResult<Value>(
+  { json }: JsonFlag,
+  value: Value,
+  text: string | ((value: Value) => string),
+): void {
+  if (json === true) printJson(value);
+  else print(typeof text === 'string' ? text : text(value));
+}
+
+/** Prints a line of JSON for each item, or their text. Without items, `ifEmpty` goes to stderr. */
+export function printList<Item>(
+  { json }: JsonFlag,
+  items: readonly Item[],
+  format: (items: readonly Item[]) => string,
+  ifEmpty?: string,
+): void {
+  if (json === true) for (const item of items) printJson(item);
+  else if (items.length === 0 && ifEmpty !== undefined) printStderr(ifEmpty);
+  else print(format(items));
+}
+
+interface OutputErrorPolicy {
+  /** The part of the error message that says what continues although stdout has failed. */
+  readonly anyway: string;
+  /** The exit code of a command that has otherwise succeeded: `outputFailed`, or its own. */
+  readonly code: 'outputFailed' | 'own';
+}
+let outputErrorPolicy: OutputErrorPolicy | null = null;
+
+/** Keeps the command running when stdout cannot be written. A later call replaces the text. */
+export function continueOnOutputError(
+  anyway: string,
+  code: OutputErrorPolicy['code'] = 'outputFailed',
+): void {
+  outputErrorPolicy = { anyway, code };
+}
+
+/** Ends a command that only prints, because stdout cannot be written. */
+export function exitOnOutputError(error: NodeJS.ErrnoException): never {
+  if (error.code === 'EPIPE') process.exit(EXIT.ok);
+  printStderr(formatErrorMessage('outputFailed', `stdout could not be written (${error.message})`));
+  process.exit(EXIT.outputFailed);
+}
+
+/**
+ * Handles errors of stdout and stderr. `quorate tasks | head` closes stdout, which is no error and
+ * ends a command that only prints. Another error of stdout, such as a full disk, is reported once.
+ * Errors of stderr are ignored.
+ */
+export function guardOutput(): void {
+  let failed = false;
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (outputErrorPolicy === null) exitOnOutputError(error);
+    if (error.code === 'EPIPE' || failed) return;
+    failed = true;
+    printStderr(
+      formatErrorMessage(
+        'outputFailed',
+        `stdout could not be written (${error.message}); ${outputErrorPolicy.anyway}`,
+      ),
+    );
+  });
+  process.stderr.on('error', () => {});
+  process.on('exit', (code) => {
+    if (failed && code === EXIT.ok && outputErrorPolicy?.code === 'outputFailed')
+      process.exitCode = EXIT.outputFailed;
+  });
+}
+
+const STATE_STYLE: Record<string, Style> = {
+  pending: 'yellow',
+  assigned: 'cyan',
+  running: 'blue',
+  succeeded: 'green',
+  failed: 'red',
+  cancelled: 'gray',
+  ready: 'green',
+  draining: 'yellow',
+  lost: 'red',
+  leader: 'green',
+  follower: 'cyan',
+  unreachable: 'red',
+};
+
+export const colorizeState = (state: string): string => {
+  const style = STATE_STYLE[state];
+  return style === undefined ? state : colorize(process.stdout, style, state);
+};
+
+export { formatDuration } from '../model/durations.js';
+
+/** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
+export const formatCount = (value: number): string =>
+  String(value).replace(/\B(?=(\d{3})+$)/g, ',');
+
+/** `1 task`, `2 tasks` */
+export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
+  `${formatCount(value)} ${value === 1 ? singular : plural}`;
+
+export function formatMemory(miB: number): string {
+  return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;
+}
+
+export const formatTime = (wallMs: WallTime): string =>
+  new Date(wallMs).toISOString().replace('T', ' ');

@@ -1,0 +1,218 @@
+/**
+ * Reaches managers on private addresses through the system's `ssh`.
+ *
+ * Suppose that a manager listens on 10.0.0.1:7101, and the user can only reach the SSH server of its
+ * machine. Then `ssh -L` forwards a free port of 127.0.0.1 to that manager. The client keeps using
+ * the manager's own address, and only its sockets are redirected. So TLS still ends at the manager,
+ * and the token is as safe as without a tunnel.
+ *
+ * Each manager has its own `ssh`, to its own machine. If a machine is lost, the client sees one
+ * unreachable manager, and turns to the others as it always does.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { type AddressInfo, createServer, type Socket } from 'node:net';
+import { createHttpTransport } from '../client/http-call.js';
+import type { Redirect } from '../client/pool.js';
+import { waitAtMost } from '../client/retry.js';
+import { QuorateError } from '../protocol/errors.js';
+import { systemClock } from '../shared/clock.js';
+import { readContexts, type Tunnel, writeContexts } from './contexts.js';
+
+const READY = 'quorate-tunnel-is-ready';
+/** After an `ssh` has ended, its manager counts as unreachable for this long. */
+const RETRY_MS = 2000;
+/** Once one machine has answered, `open` waits at least this long for the others. */
+const STRAGGLER_MS = 1000;
+const DIRECT_TIMEOUT_MS = 3000;
+const MAX_ERROR_LENGTH = 2000;
+
+const SSH_OPTIONS = [
+  // Several processes start at once, so their prompts would garble each other.
+  'BatchMode=yes',
+  'ConnectTimeout=10',
+  'ServerAliveInterval=5',
+  'ServerAliveCountMax=3',
+  // A shared connection of the user is used, but none is started: it would end with this command.
+  'ControlMaster=no',
+  // The user's own forwardings may be in use by another session.
+  'ExitOnForwardFailure=no',
+  'RemoteCommand=none',
+].flatMap((option) => ['-o', option]);
+
+/** One run of `ssh`, which forwards a local port to one manager. */
+class Forwarding {
+  /** Resolves with the local port. Rejects with what `ssh` has printed. */
+  readonly port: Promise<number>;
+  /** When `ssh` ended, or null while it runs. */
+  endedAt: number | null = null;
+  readonly #destination: string;
+  #stderr = '';
+  #isClosed = false;
+  #running: { readonly child: ChildProcess; readonly forward: string } | null = null;
+
+  constructor(destination: string, manager: string) {
+    this.#destination = destination;
+    this.port = this.#start(new URL(manager));
+  }
+
+  /** The last thing that `ssh` has complained about, or null. */
+  get complaint(): string | null {
+    const line = this.#stderr.trim().split('\n').at(-1)?.trim();
+    return line ? `ssh ${this.#destination}: ${line}` : null;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    if (this.#running === null || this.endedAt !== null) return;
+    const { child, forward } = this.#running;
+    child.kill();
+    // A shared connection (ControlMaster) would keep the port open. Without one, this does nothing.
+    const cancel = ['-O', 'cancel', '-L', forward, '--', this.#destination];
+    spawn('ssh', cancel, { stdio: 'ignore', windowsHide: true })
+      .on('error', () => {})
+      .unref();
+  }
+
+  async #start({ hostname, port, protocol }: URL): Promise<number> {
+    const localPort = await findFreePort();
+    if (this.#isClosed) throw new Error('closed');
+    const forward = `127.0.0.1:${localPort}:${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
+    // `cat` ends with its input, so `ssh` ends with this process, even after a SIGKILL.
+    const command = `echo ${READY}; exec cat`;
+    const child = spawn(
+      'ssh',
+      [...SSH_OPTIONS, '-T', '-L', forward, '--', this.#destination, command],
+      // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
+      { detached: true, windowsHide: true },
+    );
+    this.#running = { child, forward };
+    // A machine that does not answer must not keep a finished command waiting.
+    for (const handle of [child, child.stdin, child.stdout, child.stderr])
+      (handle as Socket | ChildProcess).unref();
+    child.stderr.setEncoding('utf8').on('data', (text: string) => {
+      this.#stderr = (this.#stderr + text).slice(-MAX_ERROR_LENGTH);
+    });
+    return new Promise((resolve, reject) => {
+      // The start-up files of the remote shell may print something first.
+      let output = '';
+      child.stdout.setEncoding('utf8').on('data', (text: string) => {
+        output = output.slice(-READY.length) + text;
+        if (output.includes(READY)) resolve(localPort);
+      });
+      child.on('error', (error) => {
+        this.#stderr = `the program ssh could not be started (${error.message})`;
+      });
+      child.on('close', (code) => {
+        this.endedAt = systemClock.nowMs();
+        reject(new Error(this.complaint ?? `ssh ${this.#destination} ended with code ${code}`));
+      });
+    });
+  }
+}
+
+async function findFreePort(): Promise<number> {
+  const server = createServer().listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), 'close');
+  return port;
+}
+
+/** The tunnels to the managers of one cluster. They end with this process, or at `close`. */
+export class SshTunnel {
+  readonly #machines: Tunnel;
+  readonly #forwardings = new Map<string, Forwarding>();
+  /** Counts the tunnels to managers whose machines are unknown, so that the others take turns. */
+  #turn = 0;
+
+  constructor(machines: Tunnel) {
+    this.#machines = machines;
+    process.once('exit', this.close);
+  }
+
+  /** The option `redirect` of a transport. It starts `ssh` again if that has ended. */
+  readonly redirect: Redirect = async (manager) => {
+    let forwarding = this.#forwardings.get(manager);
+    const endedAt = forwarding?.endedAt ?? null;
+    if (
+      forwarding === undefined ||
+      (endedAt !== null && systemClock.nowMs() > endedAt + RETRY_MS)
+    ) {
+      const all = Object.values(this.#machines);
+      // A colleague may have added this manager after the login. Any machine can reach it.
+      const destination = this.#machines[manager] ?? (all[this.#turn++ % all.length] as string);
+      forwarding = new Forwarding(destination, manager);
+      this.#forwardings.set(manager, forwarding);
+    }
+    return { host: '127.0.0.1', port: await forwarding.port };
+  };
+
+  /**
+   * Connects to the machines, so that the time for this does not count towards the timeout of a
+   * request. Rejects with QuorateError noLeader if no machine accepts the connection.
+   */
+  async open(timeoutMs = 30_000, managers = Object.keys(this.#machines)): Promise<void> {
+    const startedAt = systemClock.nowMs();
+    const attempts = managers.map(this.redirect);
+    let reasons: string | null = `no answer within ${timeoutMs} ms`;
+    const first = Promise.any(attempts).then(
+      () => {
+        reasons = null;
+      },
+      ({ errors }: AggregateError) => {
+        reasons = [...new Set(errors.map((error: Error) => error.message))].join('; ');
+      },
+    );
+    await waitAtMost(systemClock, timeoutMs, first);
+    if (reasons !== null)
+      throw new QuorateError(
+        'noLeader',
+        `your login reaches the managers through SSH, but no machine has accepted the connection (${reasons}). Check that ssh logs in to these machines without asking anything, for example with a key in your ssh-agent`,
+      );
+    const tookMs = systemClock.nowMs() - startedAt;
+    await waitAtMost(systemClock, Math.max(STRAGGLER_MS, tookMs), Promise.allSettled(attempts));
+  }
+
+  /** What to tell a user whose command has reached no manager. */
+  get advice(): string {
+    const complaints = [...this.#forwardings.values()].flatMap(({ complaint }) => complaint ?? []);
+    const seen = complaints.length === 0 ? '' : ` (${complaints.join('; ')})`;
+    return `Your login reaches the managers through SSH${seen}. Check that the managers are running, and that sshd on their machines has AllowTcpForwarding enabled`;
+  }
+
+  readonly close = (): void => {
+    process.off('exit', this.close);
+    for (const forwarding of this.#forwardings.values()) forwarding.close();
+    this.#forwardings.clear();
+  };
+}
+
+export interface Login {
+  /** The name of the context, which becomes the current one. */
+  readonly name: string;
+  readonly token: string;
+  readonly machines: Tunnel;
+}
+
+/** Stores a login. It gets a tunnel unless most of the managers can be reached directly. */
+export async function saveLogin({
+  name,
+  token,
+  machines,
+}: Login): Promise<{ readonly isTunnelled: boolean }> {
+  const managers = Object.keys(machines);
+  // The token names the cluster's CA, so another host with the same private address does not count.
+  const transport = createHttpTransport({ token });
+  const input = { params: {}, query: {}, body: null };
+  const results = await Promise.all(
+    managers.map((manager) =>
+      transport.call(manager, 'getManager', input, { timeoutMs: DIRECT_TIMEOUT_MS }),
+    ),
+  );
+  await transport.close();
+  const isTunnelled = 2 * results.filter(({ kind }) => kind === 'ok').length <= managers.length;
+  const context = { managers, token, ...(isTunnelled && { tunnel: machines }) };
+  writeContexts({ current: name, contexts: { ...readContexts().contexts, [name]: context } });
+  return { isTunnelled };
+}

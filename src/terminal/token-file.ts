@@ -1,0 +1,95 @@
+import { closeSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { Option } from 'commander';
+import type { Redirect } from '../client/pool.js';
+import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
+import { hasSystemCa, parseToken, pinsCa } from '../protocol/token.js';
+import { UsageError } from './exit.js';
+
+export interface Credentials {
+  readonly token?: string;
+  /** Returns why the token must not go to the server that is now at this address, or null. */
+  readonly checkServer?: (address: string) => string | null;
+  /** Set if the managers are reached through the tunnel of a login. */
+  readonly redirect?: Redirect;
+}
+
+/** A token comes from a file or the environment: other users can see a process's arguments. */
+export const tokenFileOption = (): Option =>
+  new Option(
+    '--token-file <file>',
+    'the file with your token, if the managers require a token. You can also put the token itself into QUORATE_TOKEN',
+  ).env('QUORATE_TOKEN_FILE');
+
+/** Throws a UsageError that does not contain the text, because that could be a secret. */
+export function readCredentials(file: string | undefined, flags: NamedFlags = {}): Credentials {
+  const flag = nameOf(flags, '--token-file');
+  const token = (
+    file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file, flag)
+  ).trim();
+  if (token === '' && file === undefined) return {};
+  if (parseToken(token) === null)
+    throw new UsageError(
+      `${file === undefined ? 'QUORATE_TOKEN' : `${flag} ${file}`}: this is not a token; a token is a line that begins with quorate_`,
+    );
+  return { token };
+}
+
+function read(file: string, flag: string): string {
+  if (parseToken(file) !== null)
+    throw new UsageError(`${flag}: expected the name of a file, got the token itself`);
+  try {
+    return readFileSync(file, 'utf8');
+  } catch (error) {
+    throw new UsageError(`${flag} ${file}: cannot be read (${(error as Error).message})`);
+  }
+}
+
+/** Returns the base URL of a HOST:PORT, with https if the token names a CA. */
+export const baseUrlFor =
+  ({ token }: Credentials) =>
+  (address: string): string =>
+    `${pinsCa(token) || hasSystemCa(token) ? 'https' : 'http'}://${address}`;
+
+/**
+ * Opens the file before the token is made, because a token that cannot be written would be lost.
+ * Only the owner can read it. Throws a UsageError if it exists.
+ */
+export function createTokenFile(path: string): { write(token: string): void; drop(): void } {
+  const file = openNew(path);
+  return {
+    write(token) {
+      writeSync(file, `${token}\n`);
+      closeSync(file);
+    },
+    drop() {
+      closeSync(file);
+      rmSync(path, { force: true });
+    },
+  };
+}
+
+function openNew(path: string): number {
+  try {
+    return openSync(path, 'wx', 0o600);
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code === 'EEXIST')
+      throw new UsageError(
+        `${path} exists already, and may have a secret that is in use: choose another name, or remove it first`,
+      );
+    if (code === 'ENOENT') throw new UsageError(`${path}: there is no such directory`);
+    throw error;
+  }
+}
+
+export const systemCaOption = (): Option =>
+  new Option(
+    '--system-ca',
+    "verify the server with the system's CAs instead of the cluster's own CA when this token is used. Use this behind a proxy that terminates TLS",
+  );
+
+export const outOption = (): Option =>
+  new Option(
+    '--out <file>',
+    'write the token into this file, which only you can read, instead of printing it',
+  );

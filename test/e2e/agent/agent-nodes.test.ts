@@ -1,0 +1,56 @@
+/** A worker on the machine of an agent, where both choose the host name for their node. */
+import { join } from 'node:path';
+import { startAgent } from '../../../src/agent/index.js';
+import { freePort } from '../../../src/cli/lib/children.js';
+import { QuorateClient, Worker } from '../../../src/index.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { getDefaultNodeId } from '../../../src/worker/identity.js';
+import t from '../../exact-tap.js';
+import { Terminal } from '../pages.js';
+
+t.setTimeout(300_000);
+
+t.test(
+  'a worker with the name of an agent serves another node, also after a restart',
+  async (t) => {
+    const { home } = new Terminal(t);
+    const listen = `127.0.0.1:${await freePort(new Set(), null)}`;
+    const start = async () => {
+      const options = { listen, handlers: { own: () => 'agent' }, logger: silentLogger };
+      const agent = await startAgent({ dataDir: join(home, 'data'), ...options });
+      t.teardown(() => agent.close());
+      return agent;
+    };
+    const agent = await start();
+    const client = new QuorateClient({ managers: [agent.address], token: agent.token });
+    t.teardown(() => client.close());
+    const name = getDefaultNodeId();
+    const prepareWorker = async (role: 'worker' | 'admin', tokenName: string) => {
+      const { token } = await client.tokens.create({ name: tokenName, role });
+      return () => {
+        const options = {
+          token,
+          handlers: { other: () => 1 },
+          dataDir: null,
+          logger: silentLogger,
+        };
+        const worker = new Worker({ managers: [agent.address], ...options });
+        t.teardown(() => worker.close());
+        return worker.start().then(() => worker.nodeId);
+      };
+    };
+    const beside = await prepareWorker('worker', 'beside');
+    const early = [
+      await prepareWorker('worker', 'early'),
+      await prepareWorker('admin', 'early-admin'),
+    ];
+    const nodeIds = [await beside()];
+    await agent.close();
+    const waiting = early.map((each) => each());
+    await start();
+    nodeIds.push(...(await Promise.all(waiting)));
+    for (const id of nodeIds) t.match(id, new RegExp(`^${name}-[0-9a-f]{8}$`));
+    const { id } = await client.submit('own', null);
+    t.match(await client.waitFor(id), { state: 'succeeded', attempts: [{ nodeId: name }] });
+  },
+);

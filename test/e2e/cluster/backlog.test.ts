@@ -1,0 +1,95 @@
+/**
+ * Real managers with a heap of 256 MiB are filled with each kind of task until they reject submits.
+ * LONG=1 runs all kinds, and KIND=NAME one.
+ */
+
+import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
+import t from '../../exact-tap.js';
+import { TestCluster, waitFor } from '../cluster.js';
+import { submitUntil } from '../fill.js';
+
+t.setTimeout(900_000);
+
+const handler = (input: unknown, name = 'nobody') =>
+  ({ type: 'handler', name, input }) as TaskRequest['run'];
+const pairs = (count: number, n: number) =>
+  Object.fromEntries(Array.from({ length: count }, (_, at) => [`K${n}_${at}`, `${n}.${at}`]));
+const OBJECTS = Array.from({ length: 33_000 }, () => ({}));
+
+/** For each kind: how many submits are in flight, and task number n. */
+const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
+  // A larger input of a handler is not kept in memory.
+  large: [300, () => ({ run: { type: 'exec', argv: ['x'.repeat(100_000)] } })],
+  nonLatin: [2000, () => ({ run: handler(`語${'x'.repeat(2000)}`) })],
+  objects: [500, () => ({ run: handler(OBJECTS.slice(0, 680)) })],
+  // Delayed tasks stay objects.
+  tiny: [4000, (n) => ({ run: handler(n), delay: '1h' })],
+  distinct: [
+    2000,
+    (n) => ({
+      run: handler(n, `h${n}`),
+      priority: 1,
+      unique: { key: `k${n}` },
+      labels: pairs(64, n),
+    }),
+  ],
+  programs: [100, (n) => ({ run: { type: 'exec', argv: ['true'], env: pairs(1024, n) } })],
+};
+
+const SMALL_HEAP = { NODE_OPTIONS: '--max-old-space-size=256' };
+const PATIENT = ['--request-timeout', '90s'];
+const { KIND, LONG } = process.env;
+const selected = KIND === undefined && LONG === '1' ? Object.keys(KINDS) : [KIND ?? 'large'];
+
+for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
+  if (!selected.includes(kind)) continue;
+  t.test(
+    `a backlog of ${kind} tasks is rejected before a small heap runs out, also after a restart`,
+    async (t) => {
+      const warned = new Set<string>();
+      const cluster = await TestCluster.start(t, {
+        workers: [],
+        env: SMALL_HEAP,
+        onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
+      });
+      const { local, client } = cluster;
+      const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
+      const before = await client.cluster.getSettings();
+      t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
+      t.equal(warned.size, 3, 'each manager warns at startup');
+      // Only a leader has these warnings, and a busy machine can cause an election at any time.
+      let status = '';
+      await waitFor(
+        'the warnings',
+        async () => {
+          local.assertNobodyDied();
+          status = (await cluster.cli('status')).stdout;
+          return /The state takes .*heap of manager m1 is too small/s.test(status);
+        },
+        () => status,
+      );
+
+      local.assertNobodyDied();
+      await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
+      await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
+      t.same(await client.cluster.getSettings(), before);
+      await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
+      t.equal((await waitFor('a leader', () => local.view())).tasks.pending, ids.length);
+      t.equal((await cluster.cli('tasks', ...PATIENT)).code, 0);
+
+      await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
+      await client.submit(getTask(1e9));
+      t.match(
+        (await cluster.cli('settings', '--max-state-size', '8MiB', ...PATIENT)).stdout,
+        /max-state-size +8 MiB/,
+      );
+      await t.rejects(client.retry(ids[0] as string), { code: 'stateFull' });
+      local.startWorker('w1');
+      await waitFor(
+        'a worker to join the full cluster',
+        async () => (await local.view())?.nodes.ready === 1,
+      );
+      local.assertNobodyDied();
+    },
+  );
+}

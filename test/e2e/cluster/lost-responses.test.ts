@@ -1,0 +1,76 @@
+/** Writes that were carried out, but whose response never arrived. */
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { QuorateClient } from '../../../src/client/index.js';
+import t from '../../exact-tap.js';
+import { cli, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+import { fetchWith } from '../http.js';
+import { startProxy } from '../proxy.js';
+
+t.setTimeout(0);
+
+const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+const proxy = await startProxy(t, local.addressOf(1), local.credentials);
+const options = { managers: [proxy.address], env: { XDG_CONFIG_HOME: temporary(t) } };
+const isValid = async (text: string): Promise<boolean> =>
+  (await fetchWith({ token: text.trim() }, `${local.addressOf(1)}/v1/tasks`)).ok;
+
+await t.test('a token is created once, and revoked without an error', async (t) => {
+  proxy.dropResponse(/^POST \/v1\/tokens$/);
+  const created = await cli(t, ['tokens', 'create', 'a', '--role', 'read'], options);
+  t.equal(created.code, 0, created.stderr);
+  t.ok(await isValid(created.stdout));
+  await t.rejects(
+    client.tokens.create({ name: 'a', role: 'read' }),
+    { code: 'nameConflict' },
+    'another caller does not get it',
+  );
+  proxy.dropResponse(/^DELETE/);
+  t.match(await cli(t, ['tokens', 'revoke', 'a'], options), { code: 0, stdout: /a is revoked/ });
+  t.notOk(await isValid(created.stdout));
+});
+
+await t.test('a command that was killed gets its token when it is repeated', async (t) => {
+  const args = ['tokens', 'create', 'b', '--role', 'read', '--ttl', '1h'];
+  proxy.holdAnswers(/^POST/);
+  const first = startCli(t, args, options);
+  await waitFor('the token', async () =>
+    (await client.tokens.list()).some(({ name }) => name === 'b'),
+  );
+  first.process.kill('SIGKILL');
+  await first.done;
+  proxy.release();
+  const second = await cli(t, args, options);
+  t.equal(second.code, 0, second.stderr);
+  t.ok(await isValid(second.stdout));
+  t.same(
+    readdirSync(join(options.env.XDG_CONFIG_HOME, 'quorate')),
+    [],
+    'no secret is left on disk',
+  );
+});
+
+await t.test(
+  'the SDK gets its token, and a retried task that has succeeded meanwhile',
+  async (t) => {
+    const unlucky = new QuorateClient({ managers: [proxy.address] });
+    t.teardown(() => unlucky.close());
+    proxy.dropResponse(/^POST/);
+    t.ok(await isValid((await unlucky.tokens.create({ name: 'c', role: 'read' })).token));
+    await client.cluster.pause();
+    const { id } = await client.submit('digest', { text: 'a' });
+    await client.cancel(id);
+    await client.cluster.resume();
+    proxy.dropResponse(/retry$/, () => client.waitFor(id));
+    t.match(await unlucky.retry(id), { state: 'succeeded' });
+  },
+);
+
+await t.test('a recovery key that may be in use is shown', async (t) => {
+  proxy.holdAnswers(/^POST/);
+  t.match(await cli(t, ['backup', 'key', '--request-timeout', '5s', '--json'], options), {
+    code: 3,
+    stdout: /"recoveryKey":"\w+/,
+    stderr: /outcomeUnknown/,
+  });
+});

@@ -1,0 +1,82 @@
+/**
+ * Docker restarts behind a socket that stays open, as it does under systemd. A call that is made
+ * during such a restart does not fail. The call waits, and the new daemon answers it.
+ */
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { mock } from 'node:test';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { DockerClient } from '../../../src/worker/executors/docker/client.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { createExecutor } from '../../engine/executor.js';
+import t from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { temporary, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+const EXITS_CLEANLY = `trap 'exit 0' TERM`;
+const INTERRUPTED = { state: 'released', result: { error: /engine was stopped or restarted/ } };
+const skip = PrivateEngine.missing('docker') ?? false;
+
+t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start({ kind: 'docker', isSocketActivated: true });
+  const source = temporary(t);
+  const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' });
+  t.teardown(() => executor.close(() => false).finally(() => engine.close()));
+  await executor.open();
+
+  let epoch = 0;
+  /** Resolves when the job has run `setup`. The job then works until the file `go` exists. */
+  const startJob = async (taskId: string, setup: string) => {
+    const script = `${setup}; touch ${taskId}; until [ -e go ]; do sleep 0.1; done; echo complete`;
+    const run = {
+      type: 'container',
+      image: IMAGE,
+      network: 'none',
+      cwd: '/in',
+      mounts: [{ source, target: '/in', readOnly: false, shared: true }],
+      command: ['sh', '-c', script],
+    } as const;
+    const attempt = executor.start(
+      { ...RUN_OPTIONS, taskId, epoch: ++epoch, attempt: 1, run },
+      { progress() {}, output: new AttemptOutput() },
+    );
+    await waitFor(taskId, () => existsSync(join(source, taskId)));
+    return attempt;
+  };
+
+  await t.test('a job that the restart has stopped runs again', { timeout: 0 }, async (t) => {
+    const clean = await startJob('clean', EXITS_CLEANLY);
+    const plain = await startJob('plain', 'true');
+    // The daemon stops only once this job has exited, so it has time to report the other exits.
+    const slow = await startJob('slow', `trap 'sleep 1; exit 0' TERM`);
+    await engine.end('SIGTERM');
+    t.match(await clean.done, INTERRUPTED, 'exit code 0 is not a success');
+    t.match(await plain.done, INTERRUPTED, 'exit code 143 is not a failure');
+    t.match(await slow.done, { state: 'released' });
+  });
+
+  await t.test('a crash between two calls of the worker is noticed', { timeout: 0 }, async (t) => {
+    const { wait } = DockerClient.prototype;
+    const delayed = mock.method(DockerClient.prototype, 'wait');
+    t.teardown(() => delayed.mock.restore());
+    delayed.mock.mockImplementationOnce(async function (this: DockerClient, id: string) {
+      await waitFor('the job', () => existsSync(join(source, 'crash')));
+      await engine.end('SIGKILL');
+      return wait.call(this, id);
+    });
+    const outcome = await (await startJob('crash', EXITS_CLEANLY)).done;
+    t.match(outcome, INTERRUPTED);
+    t.match(outcome, { result: { output: /output may be missing/ } });
+  });
+
+  await t.test('the next job succeeds with its exact output', { timeout: 0 }, async (t) => {
+    const watch = mock.method(DockerClient.prototype, 'waitForRemoval');
+    t.teardown(() => watch.mock.restore());
+    const job = await startJob('next', EXITS_CLEANLY);
+    writeFileSync(join(source, 'go'), '');
+    t.match(await job.done, { state: 'succeeded', result: { output: /^complete\n$/ } });
+    const areClosed = watch.mock.calls.map(({ arguments: [, signal] }) => signal?.aborted);
+    t.same(areClosed, [true], 'the connection that watched for a restart is closed');
+  });
+});

@@ -1,0 +1,206 @@
+/** What a worker does with the images of a real engine. */
+import { execSync } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Child } from '../../../src/cli/lib/children.js';
+import t from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+const LIMIT = { timeout: WAIT_MS };
+
+t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const folder = temporary(t);
+  process.env['DOCKER_CONFIG'] = join(folder, 'docker');
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const registry = await engine.startRegistry({ a: 'secret' });
+  engine.docker('login', '-u', 'a', '-p', 'secret', registry);
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--docker-host', engine.socket, '--volumes', join(folder, 'volumes')],
+  });
+  const { client, local } = cluster;
+  /** Returns the id of the image. */
+  const build = (name: string, change: string): string => {
+    execSync(
+      `tar -C ${engine.folder}/image -c . | docker import -c 'ENV PATH=/bin' -c '${change}' - ${name}`,
+      { env: engine.env },
+    );
+    return engine.docker('inspect', '-f', '{{.Id}}', name);
+  };
+  const idle = { network: 'none', command: ['sleep', '1000'], update: { minHealthyTime: 0 } };
+
+  await t.test('data that would be lost is named, and a migration cannot write', async (t) => {
+    build('database', 'VOLUME /data/ /data/kept /lib/db');
+    const apply = (more: object, ...flags: string[]) => {
+      const db = {
+        ...idle,
+        image: 'database',
+        volumes: [
+          { name: 'db', target: '/data' },
+          { name: 'wal', target: '/data/wal' },
+        ],
+        ...more,
+      };
+      writeFileSync(join(folder, 'file.json'), JSON.stringify({ services: { db } }));
+      return cluster.cli('apply', join(folder, 'file.json'), ...flags);
+    };
+    const { code, stderr } = await apply({
+      command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
+      files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
+      beforeRollout: { command: ['sh', '-c', '. /data/conf/db.ini; exit 1'] },
+    });
+    t.same(
+      [code, [...(stderr.match(/VOLUME at [^,]*/g) ?? [])]],
+      [0, ['VOLUME at /lib/db']],
+      stderr,
+    );
+    t.match(await client.cluster.getAlerts(), [{ code: 'imageVolumeNotKept', subject: 'db' }]);
+    t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
+    t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
+    const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
+    t.match(await apply({ beforeRollout: { command } }), {
+      code: 1,
+      stderr: /rows\n.*Read-only file system/,
+    });
+    t.match(await apply({ image: IMAGE }, '--detach'), { stderr: /status warns of a VOLUME/ });
+    await client.services.delete('db');
+  });
+
+  /** Returns the output of a script, or its error. */
+  const runScript = async (image: string, script: string, more: object, options: object = {}) => {
+    const command = ['sh', '-ec', script];
+    const run = { type: 'container', image, network: 'none', command, ...more } as const;
+    const { id } = await client.submit({ run, maxAttempts: 1, ...options });
+    const { result } = await client.waitFor(id, LIMIT);
+    return `${result?.output ?? ''}${result?.error ?? ''}`;
+  };
+
+  await t.test('a volume gets the files of the image, and keeps a VOLUME below it', async (t) => {
+    const shell = (cwd: string, script: string) => `${execSync(script, { cwd })}`.trim();
+    shell(
+      join(engine.folder, 'image'),
+      `mkdir -p site/lib/db; ln -s site www; cd site; echo page > index; echo seed > lib/db/rows
+      ln lib/db/rows ../rows; cp ../bin/sh lib/large
+      ln index hard; ln -s index soft; mkfifo pipe; chown -R 70:71 .; chmod 4750 index`,
+    );
+    build('site', 'VOLUME /site/lib/db /site/new/logs');
+    const append = 'cd /site; echo row >> lib/db/rows; echo > new/logs/a; cat soft lib/db/rows';
+    const run = (name: string, script: string, use: object = {}) =>
+      runScript('site', script, {}, { volumes: [{ name, target: '/site', ...use }] });
+    t.equal(await run('site', `${append}; echo own > index`), 'page\nseed\nrow\n');
+    t.equal(await run('site', append), 'own\nseed\nrow\nrow\n');
+    const data = join(folder, 'volumes', 'site', 'data');
+    t.equal(
+      shell(data, 'echo * new/logs/* $(stat -c %u:%g . lib/db) $(stat -c %u,%a,%h hard)'),
+      'hard index lib new soft new/logs/a 70:71 70:71 70,750,2',
+    );
+
+    t.equal(shell(data, `cmp lib/large ${engine.folder}/image/bin/sh`), '');
+
+    // This is what a crash during the copy leaves.
+    shell(data, 'rm -r ../owned lib soft; : > index; : > ../.quorate-filling-e3b0c442');
+    t.equal(await run('site', append), 'page\nseed\nrow\n');
+    shell(data, 'rm ../owned; echo mine > index');
+    t.equal(await run('site', 'cat /site/index'), 'mine\n', 'files put there by hand stay');
+    shell(data, 'rm -r lib; ln -s new lib');
+    t.equal(await run('site', 'ls /site/lib/'), 'logs\n');
+    t.equal(await run('linked', 'cat /www/index', { target: '/www' }), 'page\n');
+
+    const mounts = [{ source: temporary(t), target: '/site' }] as const;
+    shell(mounts[0].source, 'chmod 755 .');
+    const script = 'echo row >> /site/lib/db/rows; echo > /site/new/logs/a';
+    t.equal(await runScript('site', script, { mounts, user: '70' }), '');
+    t.equal(readFileSync(join(mounts[0].source, 'lib/db/rows'), 'utf8'), 'seed\nrow\n');
+  });
+
+  await t.test('only a stored or shared task writes to the mount of a service', async (t) => {
+    const mount = { source: temporary(t), target: '/data' };
+    const command = ['touch', '/data/stored'];
+    const run = {
+      type: 'container' as const,
+      image: IMAGE,
+      network: 'none',
+      command,
+      mounts: [mount],
+    };
+    await client.queues.pause('later');
+    const { id } = await client.submit({ run, queue: 'later' });
+    await client.services.upsert('owner', { ...idle, image: IMAGE, mounts: [mount] });
+    await client.services.waitFor('owner', LIMIT);
+    await t.rejects(client.submit({ run }), { code: 'volumeConflict' });
+    await client.queues.resume('later');
+    await client.waitFor(id, LIMIT);
+    const flags = [
+      '--image',
+      IMAGE,
+      '--network',
+      'none',
+      '--mount',
+      `${mount.source}:/data:shared`,
+    ];
+    await cluster.cli('run', ...flags, '--', 'touch', '/data/shared');
+    t.equal(
+      await runScript(IMAGE, 'ls /data', { mounts: [{ ...mount, readOnly: true }] }),
+      'shared\nstored\n',
+    );
+    await client.services.delete('owner');
+  });
+
+  await t.test('a worker removes only what it has pulled, and nobody needs', async (t) => {
+    const ids = new Map<string, string>();
+    const publish = (name: string, tag = name): string => {
+      const image = `${registry}/app:${tag}`;
+      ids.set(name, build(image, `ENV NAME=${name}`));
+      engine.docker('push', image);
+      if (name !== 'foreign') engine.docker('rmi', image);
+      return image;
+    };
+    const toRun = (image: string) =>
+      ({ type: 'container', image, network: 'none', command: ['id'], pull: 'always' }) as const;
+    const run = async (image: string): Promise<void> => {
+      const { id } = await client.submit({ run: toRun(image), maxAttempts: 1 });
+      t.match(await client.waitFor(id, LIMIT), { result: { error: null } }, image);
+    };
+    await client.services.upsert('app', { ...idle, image: publish('pinned', 'latest') });
+    await client.services.waitFor('app', LIMIT);
+    await client.services.scale('app', 0);
+    await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
+    for (const name of ['foreign', 'tagged', 'old', 'replaced']) await run(publish(name));
+    await run(publish('scheduled', 'replaced'));
+    engine.docker('tag', `${registry}/app:tagged`, 'mine');
+    engine.docker('tag', IMAGE, `${registry}/app:latest`);
+    await client.submit({ run: toRun(`${registry}/app:replaced`), delay: '1h' });
+
+    await local.stopOne(local.workers.get('w1') as Child);
+    await local.startWorker('w1', ['--image-retention', '0s']).ready;
+    const listLeft = (): string[] => {
+      const listed = engine.docker('images', '--all', '--quiet', '--no-trunc');
+      return [...ids].filter(([, id]) => listed.includes(id)).map(([name]) => name);
+    };
+    await waitFor(
+      'the removal',
+      () => !listLeft().includes('replaced'),
+      () => listLeft().join(),
+    );
+    await waitFor(
+      'its disk',
+      async () => (await client.nodes.get('w1')).usage?.disks.images !== undefined,
+    );
+    engine.docker('logout', registry);
+    await client.services.scale('app', 1);
+    t.match(
+      await client.services.waitFor('app', LIMIT),
+      { failureCount: 0 },
+      'without its registry',
+    );
+    t.equal(
+      engine.docker('inspect', '-f', '{{.Image}}', engine.docker('ps', '-q')),
+      ids.get('pinned'),
+    );
+    t.same(listLeft(), ['pinned', 'foreign', 'tagged', 'scheduled']);
+  });
+});

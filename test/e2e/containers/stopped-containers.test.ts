@@ -1,0 +1,150 @@
+/** A worker adopts containers that have had their stop signal. Nothing pauses the reaper here. */
+import { execFileSync } from 'node:child_process';
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { mock } from 'node:test';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
+import {
+  DockerClient,
+  DockerUnavailableError,
+} from '../../../src/worker/executors/docker/client.js';
+import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { createExecutor } from '../../engine/executor.js';
+import t from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+const REAPER = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);
+const GATE = 'until [ -e go ]; do sleep 0.1; done';
+const SCRIPTS = {
+  // After the signal it looks as if it had always ignored it.
+  handles: `trap 'trap "" TERM; touch told; ${GATE}; exit 0' TERM; touch handles; sleep 999 & wait`,
+  ignores: `trap '' TERM; touch ignores; ${GATE}`,
+};
+
+t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const createHooks = () => ({ progress() {}, output: new AttemptOutput() });
+  /** The executor of one start of a worker, and the attempts that it has adopted. */
+  const open = async (key: string, start: string) => {
+    const adopted: RunningAttempt[] = [];
+    const executor = createExecutor(engine.socket, { key, start }, ({ assignment }) => {
+      adopted.push(executor.start(assignment, createHooks()));
+    });
+    await executor.open();
+    return { executor, adopted };
+  };
+
+  await t.test(
+    'a start that the engine has forgotten is not repeated',
+    { timeout: 0 },
+    async (t) => {
+      const { executor } = await open('forgotten', 'c1');
+      // This is all that the worker sees if Docker dies after the program has begun.
+      const start = mock.method(DockerClient.prototype, 'start');
+      start.mock.mockImplementationOnce(() =>
+        Promise.reject(new DockerUnavailableError('hang up')),
+      );
+      t.teardown(() => start.mock.restore());
+      const run = { type: 'container', image: IMAGE, network: 'none' } as const;
+      const assignment = { ...RUN_OPTIONS, taskId: 'once', epoch: 1, attempt: 1, run };
+      const outcome = await executor.start(assignment, createHooks()).done;
+      t.match(outcome, { state: 'released', result: { error: /may have run/ } });
+      t.notOk(outcome.rejected, 'a task that runs at most once gets no other attempt');
+      t.equal(start.mock.callCount(), 1);
+      await executor.close(() => false);
+      t.equal(engine.docker('ps', '-aq'), '');
+    },
+  );
+
+  for (const [sender, start] of Object.entries({ reaper: 'a1', worker: 'a2' }))
+    await t.test(`exit code 0 after the signal of the ${sender}`, { timeout: 0 }, async (t) => {
+      const source = temporary(t);
+      const untilFile = (name: string) => waitFor(name, () => existsSync(join(source, name)));
+      const first = await open(sender, start);
+      const mounts = [{ source, target: '/in', readOnly: false, shared: true }];
+      const container = {
+        type: 'container',
+        image: IMAGE,
+        network: 'none',
+        cwd: '/in',
+        mounts,
+      } as const;
+      const attempts = Object.entries(SCRIPTS).map(([taskId, script], index) => {
+        const run = { ...container, command: ['sh', '-c', script] };
+        return first.executor.start(
+          { ...RUN_OPTIONS, taskId, epoch: index + 1, attempt: 1, run },
+          createHooks(),
+        );
+      });
+      for (const name in SCRIPTS) await untilFile(name);
+      // The grace is long, so that the speed of the machine does not decide who sees the exit.
+      const dies = `const { ContainerReaper } = await import('${REAPER}');
+        new ContainerReaper('${engine.socket}', '${start}', console, { restartS: 0, graceS: 300 });`;
+      if (sender === 'reaper') execFileSync(process.execPath, ['--input-type=module', '-e', dies]);
+      else for (const each of attempts) each.stop('shutdown', 300_000);
+      await untilFile('told');
+      await waitFor(
+        'both stops',
+        () => !/\d\.a\d/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
+      );
+      for (const each of attempts) each.detach?.();
+      await first.executor.close(() => true);
+
+      const second = await open(sender, 'b2');
+      writeFileSync(join(source, 'go'), '');
+      t.match(await Promise.all(second.adopted.map(({ done }) => done)), [
+        { state: 'released', result: { exitCode: 0, error: /told to stop/ } },
+        { state: 'succeeded' },
+      ]);
+      await second.executor.close(() => false);
+    });
+
+  await t.test(
+    'a killed worker returns during the grace of its reaper',
+    { timeout: 0 },
+    async (t) => {
+      const source = temporary(t);
+      const cluster = await TestCluster.start(t, {
+        managers: 1,
+        managerArgs: ['--lease', '2m'],
+        workers: ['w1'],
+        workerArgs: ['--docker-host', engine.socket, '--allow-mount', source],
+      });
+      const { client, local } = cluster;
+      await client.submit({
+        id: 'job',
+        backoff: { delay: 0 },
+        run: {
+          type: 'container',
+          image: IMAGE,
+          network: 'none',
+          cwd: '/in',
+          mounts: [{ source, target: '/in' }],
+          command: ['sh', '-c', `[ -e told ] && echo complete && exit; ${SCRIPTS.handles}`],
+        },
+      });
+      await waitFor('the job', () => existsSync(join(source, 'handles')));
+      await cluster.killWorker('w1');
+      // The worker loads its code now, and continues at the signal. If it still misses the 5 s of
+      // grace, the job is killed, and must run again all the same.
+      const handlers = join(source, 'late.mjs');
+      writeFileSync(
+        handlers,
+        `import { existsSync } from 'node:fs';
+      import { setTimeout } from 'node:timers/promises';
+      while (!existsSync('${source}/told')) await setTimeout(50);
+      export default { unused() {} };`,
+      );
+      await local.startWorker('w1', ['--handlers', handlers]).ready;
+      writeFileSync(join(source, 'go'), '');
+      t.match(await client.waitFor('job', { timeout: WAIT_MS }), {
+        result: { output: /^complete/ },
+        attempts: [{ outcome: /released|lost/ }, { outcome: 'succeeded' }],
+      });
+    },
+  );
+});

@@ -1,0 +1,139 @@
+/**
+ * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/handlers.md that name their
+ * files are programs, which run. test/install/readme.long.ts runs the one of README.md.
+ */
+import { type ChildProcess, spawn } from 'node:child_process';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { basename, join } from 'node:path';
+import { DOC_PAGES, isStackPage } from '../../doc-pages.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { InProcessCluster } from '../../unit/manager/in-process.js';
+
+t.setTimeout(300_000);
+
+/** File name to text. */
+const getExamples = (document: string): [string, string][] =>
+  [
+    ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
+      /```ts\n\/\/ (\w+\.m?ts)\n([\s\S]*?)```/g,
+    ),
+  ].map(([, name, text]) => [name as string, text as string]);
+
+/** Declarations that the other blocks assume from the surrounding text. */
+const AROUND = `
+import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
+import type { QuorateClient as Client, Worker as AnyWorker, TypedTaskRequest as Request, StandardSchema as Standard } from 'quorate';
+import type { jobs as theirs } from './programs/jobs.js';
+declare global {
+  const { defineHandlers, QuorateClient }: typeof import('quorate');
+  const { Value }: typeof import('typebox/value');
+  type Static<Schema extends AnySchema> = StaticOf<Schema>;
+  type TSchema = AnySchema;
+  type TypedTaskRequest<Jobs> = Request<Jobs>;
+  type StandardSchema<Output> = Standard<Output>;
+  const jobs: typeof theirs;
+  const client: Client;
+  const worker: AnyWorker;
+  const managers: string[];
+  const id: string;
+  const paths: string[];
+  const handle: (event: unknown) => Promise<void>;
+  const save: (cursor: string) => Promise<void>;
+  const alert: (text: string) => void;
+}
+`;
+
+/** Blocks that name no file, each as a module of its own. Node.js has another global Worker. */
+const getFragments = (document: string): string[] =>
+  [
+    ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
+      /```ts\n(?!\/\/ \w+\.ts\n)([\s\S]*?)```/g,
+    ),
+  ].map(
+    ([, text = '']) =>
+      `${text.includes('import ') ? '' : "import { Worker } from 'quorate';\n"}${text}export {};\n`,
+  );
+
+interface Ended {
+  readonly code: number | null;
+  readonly said: string;
+}
+
+function run(args: readonly string[]): {
+  readonly child: ChildProcess;
+  readonly ended: Promise<Ended>;
+} {
+  const child = spawn(process.execPath, args, {
+    cwd: packageRoot(),
+    stdio: ['ignore', 'pipe', 'pipe'],
+    env: { ...process.env, QUORATE_DATA_DIR: join(tmpdir(), `quorate-guides-${process.pid}`) },
+  });
+  let output = '';
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', (text) => {
+      output += text;
+    });
+  return {
+    child,
+    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said: output }))),
+  };
+}
+
+t.test(
+  'the TypeScript in the documentation compiles; the programs of docs/guides/handlers.md run',
+  async (t) => {
+    const cluster = await InProcessCluster.create(t);
+    const { api } = cluster.portsOf(1);
+    // Inside the package, so that `quorate` is this one.
+    const folder = join(packageRoot(), '.out', `guides-${process.pid}`);
+    t.teardown(() => {
+      for (const each of [folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
+        rmSync(each, { recursive: true, force: true });
+    });
+    const sources: string[] = [];
+    mkdirSync(join(folder, 'programs'), { recursive: true });
+    const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
+    t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
+    for (const [name, text] of examples) {
+      const source = join(folder, 'programs', name);
+      writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
+      sources.push(source);
+    }
+    writeFileSync(join(folder, 'around.d.ts'), AROUND);
+    sources.push(join(folder, 'around.d.ts'));
+    let fragments = 0;
+    for (const page of DOC_PAGES.filter((each) => !isStackPage(each)))
+      for (const [at, text] of getFragments(page).entries()) {
+        const source = join(folder, `${basename(page, '.md')}-${at + 1}.ts`);
+        writeFileSync(source, text);
+        sources.push(source);
+        fragments++;
+      }
+    t.ok(fragments > 8, `${fragments} fragments`);
+    const options =
+      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2023 --module nodenext --types node'.split(
+        ' ',
+      );
+    const compiled = await run([
+      join(packageRoot(), 'node_modules/typescript/bin/tsc'),
+      ...options,
+      ...sources,
+    ]).ended;
+    t.equal(compiled.said, '');
+
+    await cluster.start(1);
+    const worker = run([join(folder, 'programs', 'worker.js')]);
+    t.teardown(async () => {
+      worker.child.kill('SIGTERM');
+      await worker.ended;
+    });
+    const app = await run([join(folder, 'programs', 'app.js')]).ended;
+    t.equal(
+      app.said,
+      'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',
+    );
+    t.equal(app.code, 0);
+  },
+);

@@ -1,0 +1,381 @@
+/**
+ * Runs the shell blocks of README.md and docs/ against real processes, with local addresses and
+ * paths in place of those on the page.
+ */
+import { spawnSync } from 'node:child_process';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { release } from 'node:os';
+import { join } from 'node:path';
+import { allocateManagers, freePort, type LocalManager } from '../../../src/cli/lib/children.js';
+import { readKeyring } from '../../../src/manager/keys/keyring.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { waitFor } from '../cluster.js';
+import { BLOCKS, Terminal } from '../pages.js';
+
+t.setTimeout(600_000);
+
+/** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
+const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
+  'run by test/deploy/quick-start.ts': /^docs\/operations\/deploy.md, Three machines/,
+  'run by test/machines/lifecycle.long.ts and install.long.ts': /^docs\/operations\/install.md,/,
+  'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
+  'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
+  'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
+    /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Deploying a cluster:)/,
+  'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
+  'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
+  'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
+  'run by test/deploy/containers.ts': /^docs\/operations\/deploy.md, (Containers|Kubernetes):/,
+  'run by test/deploy/kubelet.ts':
+    /^docs\/operations\/deploy.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,
+  'run by test/deploy/systemd-cases.ts': /^docs\/operations\/deploy.md, A worker without root:/,
+  'run by test/e2e/recovery/runbook.long.ts':
+    /^docs\/operations\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
+  'run by test/e2e/recovery/way-back.test.ts':
+    /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
+  'not run: they build, test and publish this repository':
+    /^(README.md, Two commands:|docs\/internals\/releasing.md,)/,
+  'run by test/install/readme.long.ts':
+    /^README.md, (Install|Three managers, .*|More examples|A job|A workflow|A service):/,
+  'run by test/machines/lifecycle.long.ts, with a file of its own':
+    /^README.md, A cluster on your servers:/,
+  'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
+  'not run: a global install changes the machine': /^docs\/.*npm install --global/,
+  'not run: they need a running systemd (test/deploy/systemd.slow.test.ts checks the units)':
+    /^docs\/operations\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
+};
+
+const ALL = BLOCKS.filter(({ language }) => language === 'sh').flatMap(({ page, heading, text }) =>
+  text
+    .trim()
+    .split('\n')
+    .map((line) => ({
+      page,
+      heading,
+      command: line.replace(/ {2,}#.*/, ''),
+      label: `${page}, ${heading}: ${line}`,
+    })),
+);
+const TO_RUN = ALL.filter(
+  ({ label }) => !Object.values(EXCEPTIONS).some((pattern) => pattern.test(label)),
+);
+const uncovered = new Set(TO_RUN);
+
+type Replacements = Readonly<Record<string, string>>;
+interface Selection {
+  readonly heading?: string;
+  /** Selects by the text of the command. */
+  readonly only?: RegExp;
+  readonly replace?: Replacements;
+}
+
+/** Runs the selected commands of a page in order, and returns their combined stdout. */
+async function follow(
+  terminal: Terminal,
+  page: string,
+  { heading, only = /^/, replace = {} }: Selection = {},
+): Promise<string> {
+  const selected = TO_RUN.filter(
+    (each) =>
+      each.page === page && each.heading === (heading ?? each.heading) && only.test(each.command),
+  );
+  if (selected.length === 0)
+    throw new Error(`${page} has no command ${only} under ${heading ?? 'any heading'}`);
+  let output = '';
+  for (const each of selected) {
+    uncovered.delete(each);
+    output += await terminal.run(
+      Object.entries(replace).reduce(
+        (command, [from, to]) => command.replaceAll(from, to),
+        each.command,
+      ),
+    );
+  }
+  return output;
+}
+
+const threePlaces = async (): Promise<[LocalManager, LocalManager, LocalManager]> =>
+  (await allocateManagers(3, '.', null)) as [LocalManager, LocalManager, LocalManager];
+const getApi = ({ apiPort }: LocalManager): string => `127.0.0.1:${apiPort}`;
+/** The default peer port may be in use. */
+const withPeerPort = ({ peerPort }: LocalManager): Replacements => ({
+  'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} `,
+});
+
+const missingTool = ['curl', 'jq'].find(
+  (name) => spawnSync(name, ['--version']).error !== undefined,
+);
+const skip = missingTool === undefined ? false : `${missingTool} is not installed`;
+const noEngine = PrivateEngine.missing();
+
+t.test(
+  'the commands for tasks, workers, logs, schedules and events run on the cluster of quorate dev',
+  { skip },
+  async (t) => {
+    const port = await freePort(new Set(), null);
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
+    terminal.addProgram('make', 'echo made $1');
+    terminal.addProgram('python3', 'echo "GPUs $CUDA_VISIBLE_DEVICES, password $DB_PASSWORD"');
+    mkdirSync(join(terminal.home, 'secrets'));
+    writeFileSync(join(terminal.home, 'secrets/DB_PASSWORD'), 'a-password\n', { mode: 0o600 });
+    const replace = {
+      'quorate dev': `quorate dev --port ${port}`,
+      ':7101': `:${port}`,
+      ID: 'example',
+      'tasks?wait=10s': 'tasks?wait=1m',
+      '/tmp/old': 'old',
+      '/etc/quorate/secrets': 'secrets',
+      // The task of docs/guides/tasks.md needs devices and secrets on the same worker.
+      'worker --device': 'worker --secrets secrets --device',
+      'handlers.js': `'${join(import.meta.dirname, '../../../src/cli/lib/sample-handlers.js')}'`,
+    };
+    const page = (path: string): Promise<string> => follow(terminal, path, { replace });
+
+    await terminal.run(`quorate dev --port ${port}`);
+    await terminal.run('quorate run --id example -- echo output');
+    t.match(
+      await page('docs/guides/logs.md'),
+      /^made test\n(output\n){3}\S+Z output\n\{.*"output":"output\\n"/,
+    );
+    t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
+    t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
+    t.match(await page('docs/operations/runbook.md'), /example/);
+    for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
+    const [pipeline, , printed] = BLOCKS.filter(({ page }) => page === 'docs/guides/workflows.md');
+    writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text ?? '');
+    const output = await follow(terminal, 'docs/guides/workflows.md', { heading: 'A pipeline' });
+    // The elements of its array print in either order.
+    t.strictSame(output.split('\n').sort(), printed?.text.split('\n').sort());
+    t.match(
+      await follow(terminal, 'docs/guides/workflows.md', {
+        heading: 'Fan-out and fan-in with arrays',
+        replace: { './': '' },
+      }),
+      /50 succeeded/,
+    );
+    await page('docs/operations/dashboard.md');
+    t.equal(JSON.parse(await page('docs/guides/http-api.md')).result.output, 'hello\n');
+    await page('docs/guides/handlers.md');
+    writeFileSync(join(terminal.home, 'password.txt'), 'a-password\n');
+    writeFileSync(join(terminal.home, 'production.env'), 'KEY=a-key\n');
+    t.match(await page('docs/guides/secrets.md'), /shop +DB_PASSWORD +1 .*shop +KEY +1 /s);
+    t.notMatch(await terminal.run('quorate status'), /recovery key/, 'dev needs no backups');
+    t.match(await page('docs/guides/worker.md'), containing(release()));
+    t.match(await page('docs/guides/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
+  },
+);
+
+t.test('the demo of README.md starts, with a dashboard and tasks', async (t) => {
+  const port = await freePort(new Set(), null);
+  const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
+  await follow(terminal, 'README.md', {
+    heading: 'A cluster on your machine',
+    replace: { 'npx ': '', 'quorate dev': `quorate dev --port ${port}` },
+  });
+  await t.resolves(waitFor('tasks', async () => (await terminal.run('quorate ls --json')) !== ''));
+});
+
+t.test(
+  'a cluster with TLS is set up, monitored, backed up and restored as the pages say',
+  { skip },
+  async (t) => {
+    const [m1, m2, m3] = await threePlaces();
+    // On the addresses of the page, TLS is the default.
+    const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+    const on = (place: LocalManager): Replacements => ({
+      ...withPeerPort(place),
+      '/var/lib/quorate/manager': place.directory,
+      '/etc/prometheus/': '',
+      '--name m2': `--name ${place.name}`,
+      '10.0.0.1:7101': getApi(m1),
+      '10.0.0.2:7101': getApi(place),
+    });
+    const untilManagers = (count: number, role: RegExp): Promise<unknown> =>
+      waitFor(
+        `${count} managers`,
+        async () => (await terminal.run('quorate managers --json')).match(role)?.length === count,
+      );
+
+    await follow(terminal, 'docs/operations/tls.md', {
+      only: /^quorate (init|login|tokens) |--name m1/,
+      replace: on(m1),
+    });
+    for (const place of [m2, m3])
+      await follow(terminal, 'docs/operations/tls.md', {
+        only: /^quorate join |--name m2/,
+        replace: on(place),
+      });
+    await follow(terminal, 'docs/operations/tls.md', { only: /^quorate worker /, replace: on(m2) });
+    await untilManagers(3, /"role":"(leader|follower)"/g);
+    t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
+
+    await follow(terminal, 'docs/operations/metrics.md', { replace: on(m1) });
+    const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
+    t.match(
+      await terminal.run(
+        `curl --fail --cacert quorate.pem -H 'authorization: Bearer ${token}' https://${getApi(m1)}/metrics`,
+      ),
+      /^quorate_tasks/m,
+    );
+    await follow(terminal, 'docs/operations/upgrade.md');
+
+    await terminal.run('quorate backup key --recovery-key-file recovery-key');
+    await follow(terminal, 'docs/operations/backup.md', { heading: 'Backups' });
+    await follow(terminal, 'docs/operations/backup.md', { heading: 'Drills' });
+    await terminal.stop();
+    rmSync(join(terminal.home, m1.directory), { recursive: true });
+    await follow(terminal, 'docs/operations/backup.md', {
+      heading: 'Restore',
+      only: /^quorate (restore|manager) /,
+      replace: on(m1),
+    });
+    await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
+    await follow(terminal, 'docs/operations/backup.md', {
+      heading: 'Restore',
+      only: /^quorate (status|resume)/,
+    });
+    await follow(terminal, 'docs/operations/backup.md', {
+      heading: 'Restore',
+      only: /^quorate join/,
+      replace: on(m2),
+    });
+    await follow(terminal, 'docs/operations/tls.md', { only: /--name m2/, replace: on(m2) });
+    await untilManagers(2, /"role":/g);
+    t.equal(await terminal.run('quorate logs kept'), 'hello\n');
+  },
+);
+
+t.test(
+  'after docs/operations/stolen-disk.md no old credential works, and the tasks run',
+  { skip },
+  async (t) => {
+    const [m1, m2] = await threePlaces();
+    const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+    const on = (place: LocalManager): Replacements => ({
+      ...withPeerPort(place),
+      '/var/lib/quorate/manager': place.directory,
+      '10.0.0.1:7101': getApi(m1),
+      '10.0.0.2:7101': getApi(m2),
+    });
+    const step = (heading: string, place = m1): Promise<string> =>
+      follow(terminal, 'docs/operations/stolen-disk.md', { heading, replace: on(place) });
+    await follow(terminal, 'docs/operations/tls.md', {
+      only: /^quorate (init|login|tokens) |--name m1/,
+      replace: on(m1),
+    });
+    await follow(terminal, 'docs/operations/tls.md', {
+      only: /^quorate (join|worker) |--name m2/,
+      replace: on(m2),
+    });
+    await terminal.run('quorate pause');
+    await terminal.run('quorate submit --id kept -- echo hello');
+
+    const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
+    writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
+    const credentials = [
+      '--cert stolen.pem',
+      ...['admin', 'manager', 'worker'].map(
+        (role) => `-H "authorization: Bearer $(cat ${role}-token)"`,
+      ),
+    ];
+    const statuses = (place: LocalManager): Promise<string[]> =>
+      Promise.all(
+        credentials.map((flags) =>
+          terminal.run(
+            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${getApi(place)}/v1/whoami`,
+          ),
+        ),
+      );
+    t.same(await statuses(m1), ['200', '200', '200', '200']);
+    const oldCa = await terminal.run('quorate ca --json');
+
+    await step('1. Isolate and save');
+    await terminal.stop();
+    await step('2. Replace the CA and all tokens');
+    await step('3. Join the other managers', m2);
+    t.match(await step("4. Look for the thief's work"), /kept +pending/);
+    await step('5. Join the workers, and resume');
+    await waitFor('the task to run', async () =>
+      (await terminal.run('quorate tasks --state succeeded')).includes('kept'),
+    );
+    t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
+    t.notMatch(await terminal.run('quorate ca --json'), containing(oldCa.trim()));
+    for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
+  },
+);
+
+t.test(
+  'the commands of docs/reference/cli.md found a cluster, and prepare more directories',
+  async (t) => {
+    const places = await threePlaces();
+    const [m1] = places;
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
+    const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
+    const found = (place: LocalManager): Promise<string> =>
+      follow(terminal, 'docs/reference/cli.md', {
+        heading: 'manager',
+        only: /^quorate manager /,
+        replace: {
+          ...withPeerPort(place),
+          '--name m1': `--name ${place.name}`,
+          DIR: place.directory,
+          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
+          'm1=...,m2=...,m3=...': expect,
+        },
+      });
+    await Promise.all(places.map(found));
+    await waitFor(
+      'three voters',
+      async () => (await terminal.run('quorate managers')).match(/follower/g)?.length === 2,
+    );
+    const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
+    t.match(
+      await follow(terminal, 'docs/reference/cli.md', { only: /^quorate (init|join) /, replace }),
+      /joins cluster/,
+    );
+  },
+);
+
+t.test(
+  'the commands of docs/guides/containers.md run on a real engine',
+  { skip: noEngine ?? false },
+  async (t) => {
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    for (const name of ['alpine', 'ghcr.io/team/train:4']) engine.docker('tag', IMAGE, name);
+    const port = await freePort(new Set(), null);
+    const terminal = new Terminal(t, {
+      QUORATE_MANAGERS: `127.0.0.1:${port}`,
+      DOCKER_HOST: `unix://${engine.socket}`,
+    });
+    const replace = { 'mount /data': `mount ${terminal.home}` };
+    await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
+    await follow(terminal, 'docs/guides/containers.md', {
+      heading: 'What a worker allows',
+      replace,
+    });
+    t.match(
+      await follow(terminal, 'docs/guides/containers.md', {
+        heading: 'Tasks in containers',
+        replace,
+      }),
+      /^hello from \S+\n/,
+    );
+  },
+);
+
+t.test('every command of a shell block was run, or is a listed exception', { skip }, async (t) => {
+  t.strictSame(
+    [...uncovered]
+      .filter(({ page }) => noEngine === null || page !== 'docs/guides/containers.md')
+      .map(({ label }) => label),
+    [],
+  );
+  for (const [reason, pattern] of Object.entries(EXCEPTIONS))
+    t.ok(
+      ALL.some(({ label }) => pattern.test(label)),
+      `still in use: ${reason}`,
+    );
+});

@@ -1,0 +1,136 @@
+/** Reads events while real leaders are killed, and compares them with the record of changes. */
+
+import {
+  type AuditEvent,
+  type EventView,
+  QuorateClient,
+  type QuorateClientOptions,
+} from '../../../src/client/index.js';
+import t from '../../exact-tap.js';
+import { TestCluster, waitFor } from '../cluster.js';
+
+t.setTimeout(300_000);
+
+const TASKS = 150;
+
+/**
+ * Reads from the start of the record. Occasionally disconnects, like a restarted program, and
+ * resumes after its last event.
+ */
+class Reader {
+  readonly events: EventView[] = [];
+  succeeded = 0;
+  readonly #options: QuorateClientOptions;
+  readonly #stop = new AbortController();
+  readonly done: Promise<void>;
+
+  constructor(options: QuorateClientOptions, everyEvents: number) {
+    this.#options = options;
+    this.done = this.#read(everyEvents);
+    this.done.catch(() => {});
+  }
+
+  async #read(everyEvents: number): Promise<void> {
+    while (!this.#stop.signal.aborted) {
+      const client = new QuorateClient({ ...this.#options, requestTimeout: 90_000 });
+      const last = this.events.at(-1);
+      try {
+        let left = everyEvents;
+        for await (const event of client.events({
+          signal: this.#stop.signal,
+          ...(last === undefined ? { since: 0 } : { after: last.cursor }),
+        })) {
+          this.events.push(event);
+          if (event.type === 'task.succeeded') this.succeeded += 1;
+          if (--left === 0) break;
+        }
+      } catch (error) {
+        if (!this.#stop.signal.aborted) throw error;
+      } finally {
+        await client.close();
+      }
+    }
+  }
+
+  async stop(): Promise<void> {
+    this.#stop.abort();
+    await this.done;
+  }
+}
+
+const formatPosition = ({ revision, index }: AuditEvent): string => `${revision}.${index}`;
+
+t.test(
+  'readers on every manager miss no event and get none twice while leaders are killed',
+  async (t) => {
+    const cluster = await TestCluster.start(t);
+    const readers = cluster.local.addresses.map((address, at, all) =>
+      at === 0
+        ? new Reader({ managers: all, ...cluster.local.credentials }, 97)
+        : new Reader(
+            { managers: [address], ...cluster.local.credentials },
+            Number.POSITIVE_INFINITY,
+          ),
+    );
+    const submit = async (tag: string): Promise<void> => {
+      const tasks = Array.from({ length: TASKS }, (_, at) => ({
+        id: `${tag}-${at}`,
+        run: { type: 'handler' as const, name: 'digest', input: { text: tag } },
+        maxAttempts: 1000,
+      }));
+      for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
+    };
+    for (const round of [1, 2]) {
+      const enough = (round - 1) * TASKS + TASKS / 3;
+      await submit(`round-${round}`);
+      await waitFor('every reader to be in the middle of it', () =>
+        readers.every(({ succeeded }) => succeeded >= enough),
+      );
+      const { serverId } = await cluster.killLeader();
+      await waitFor(
+        'every reader to resume after the kill',
+        () => readers.every(({ succeeded }) => succeeded >= round * TASKS),
+        () => readers.map(({ succeeded }) => succeeded).join(),
+      );
+      await cluster.restart(serverId);
+    }
+    await cluster.settle();
+    const record: AuditEvent[] = [];
+    for await (const change of cluster.client.listAuditEvents()) record.push(change);
+    record.reverse();
+    t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
+    for (const [at, reader] of readers.entries()) {
+      await waitFor(
+        `reader ${at} to come to the end`,
+        () => reader.events.length >= record.length,
+        () => `${reader.events.length} of ${record.length}`,
+      );
+      await reader.stop();
+      t.strictSame(
+        reader.events.slice(0, record.length).map(formatPosition),
+        record.map(formatPosition),
+        `reader ${at}: none is missing, and none came twice`,
+      );
+      t.strictSame(
+        reader.events.slice(0, record.length).map(({ cursor: _, ...change }) => change),
+        record,
+        `reader ${at}: the events are identical`,
+      );
+    }
+    const one = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
+    t.strictSame(
+      one.stdout
+        .trim()
+        .split('\n')
+        .map((line) => formatPosition(JSON.parse(line) as AuditEvent)),
+      record.filter(({ id }) => id === 'round-1-7').map(formatPosition),
+    );
+    t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
+    t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
+    t.match(await cluster.cli('audit'), {
+      code: 0,
+      stdout: /first +setDraining +node w1 +- +ready +draining/,
+    });
+    t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
+  },
+);

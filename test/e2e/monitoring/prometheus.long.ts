@@ -1,0 +1,171 @@
+/**
+ * A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and
+ * alerts when the leader is killed. It also sees the first failures of a handler, and has data for
+ * every panel of the Grafana dashboard.
+ */
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { freePort } from '../../../src/cli/lib/children.js';
+import t from '../../exact-tap.js';
+import { DASHBOARD, RULES } from '../../unit/metrics/rules.js';
+import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+
+const installed = spawnSync('prometheus', ['--version']).error === undefined;
+
+function listQueries(): { title: string; expr: string }[] {
+  const { panels } = JSON.parse(readFileSync(DASHBOARD, 'utf8')) as {
+    panels: { title: string; targets?: { expr: string }[] }[];
+  };
+  return panels.flatMap(({ title, targets = [] }) => targets.map(({ expr }) => ({ title, expr })));
+}
+
+t.test(
+  'an alert fires when the leader is killed, and clears when it is back',
+  { skip: installed ? false : "NOT CHECKED: Debian's package prometheus is not installed" },
+  async (t) => {
+    const cluster = await TestCluster.start(t, {
+      plainText: 'page-commands.test.ts covers monitoring with TLS',
+      workerArgs: ['--listen-metrics', '127.0.0.1:0'],
+    });
+    const folder = temporary(t);
+    // The same rules, with shorter delays.
+    writeFileSync(
+      join(folder, 'rules.yml'),
+      readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'),
+    );
+    const urls = cluster.local.addresses
+      .map(
+        (address) => `      - { url: '${address}/v1/prometheus/targets', refresh_interval: 1s }\n`,
+      )
+      .join('');
+    writeFileSync(
+      join(folder, 'prometheus.yml'),
+      `global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: [rules.yml]\nscrape_configs:\n  - job_name: quorate\n    http_sd_configs:\n${urls}`,
+    );
+    const at = `127.0.0.1:${await freePort(new Set(), null)}`;
+    const prometheus = spawn(
+      'prometheus',
+      [
+        `--config.file=${folder}/prometheus.yml`,
+        `--storage.tsdb.path=${folder}/data`,
+        `--web.listen-address=${at}`,
+      ],
+      {
+        stdio: 'ignore',
+      },
+    );
+    const ended = once(prometheus, 'exit');
+    t.teardown(async () => {
+      prometheus.kill();
+      await ended;
+    });
+    const ask = async <Data>(path: string): Promise<Data | null> => {
+      const response = await fetch(`http://${at}/api/v1/${path}`).catch(() => null);
+      return response?.ok === true ? ((await response.json()) as { data: Data }).data : null;
+    };
+    let seen = '';
+    const targets = async (): Promise<string> => {
+      const data = await ask<{
+        activeTargets: { labels: { name: string; component: string }; health: string }[];
+      }>('targets');
+      seen = (data?.activeTargets ?? [])
+        .map(({ labels, health }) => `${labels.component} ${labels.name} ${health}`)
+        .sort()
+        .join(', ');
+      return seen;
+    };
+    const firing = async (): Promise<string> => {
+      const data = await ask<{
+        alerts: { labels: { alertname: string; name?: string }; state: string }[];
+      }>('alerts');
+      const alerts = (data?.alerts ?? []).filter(({ state }) => state === 'firing');
+      seen = alerts
+        .map(({ labels }) => `${labels.alertname} ${labels.name ?? ''}`)
+        .sort()
+        .join(', ');
+      return seen;
+    };
+    const all = 'manager m1 up, manager m2 up, manager m3 up, worker w1 up, worker w2 up';
+    await waitFor(
+      'Prometheus to scrape all five',
+      async () => (await targets()) === all,
+      () => seen,
+    );
+    // The alert about missing targets fires if their discovery was slow.
+    await waitFor(
+      'all to be well',
+      async () => (await firing()) === '',
+      () => seen,
+    );
+    const { serverId } = await cluster.killLeader();
+    await waitFor(
+      'the alert',
+      async () => (await firing()) === `QuorateManagerDown m${serverId}`,
+      () => seen,
+    );
+    await cluster.restart(serverId);
+    await waitFor(
+      'the alert to clear',
+      async () => (await firing()) === '',
+      () => seen,
+    );
+    t.equal(await targets(), all);
+
+    const handlers = join(import.meta.dirname, '../faulty-worker.js');
+    startCli(t, ['worker', '--handlers', handlers, '--listen-metrics', '127.0.0.1:0'], {
+      managers: cluster.local.addresses,
+      env: { FAULT: 'broken' },
+    });
+    const untilQuery = (query: string, expected: number) =>
+      waitFor(
+        `${query} to be ${expected}`,
+        async () => {
+          const path = `query?query=${encodeURIComponent(query)}`;
+          const data = await ask<{ result: { value: [number, string] }[] }>(path);
+          seen = JSON.stringify(data);
+          return Number(data?.result[0]?.value[1]) === expected;
+        },
+        () => seen,
+      );
+    const finished = 'quorate_tasks_finished_total{handler="work",outcome="failed"}';
+    const attempts = 'quorate_worker_attempts_total{handler="work",outcome="failed"}';
+    await untilQuery(`count(${finished} == 0)`, 3);
+    await untilQuery(attempts, 0);
+    await untilQuery('quorate_queue_tasks{queue="work",state="failed"}', 0);
+    await cluster.client.submit('work', { gate: join(folder, 'gate') }, { maxAttempts: 1 });
+    // Prometheus extrapolates an increase, so only its sign is exact.
+    for (const series of [finished, attempts])
+      await untilQuery(`sum(increase(${series}[5m])) > bool 0`, 1);
+
+    const { client } = cluster;
+    const run = (program: string) => ({ type: 'exec' as const, argv: [program] });
+    await client.services.upsert('sleeper', { command: ['sleep', '600'] });
+    await client.schedules.upsert('broken', {
+      every: '1s',
+      task: { run: run('false'), maxAttempts: 1 },
+    });
+    const { clusterId } = await client.cluster.get();
+    for (const { title, expr } of listQueries()) {
+      const query = expr.replaceAll('$cluster', clusterId).replaceAll(/\$__\w*interval/g, '1m');
+      await waitFor(
+        `data for "${title}": ${query}`,
+        async () => {
+          const path = `query?query=${encodeURIComponent(query)}`;
+          const data = await ask<{ result: { value: [number, string] }[] }>(path);
+          seen = JSON.stringify(data);
+          if (data?.result.some(({ value }) => Number.isFinite(Number(value[1])))) return true;
+          // A rate needs events after the first scrape of its series.
+          await client.submit({ run: run('true') });
+          await client.getTask('missing').catch(() => {});
+          return false;
+        },
+        () => seen,
+      );
+      t.pass(`"${title}" has data`);
+    }
+  },
+);

@@ -1,0 +1,63 @@
+/** A real Traefik decides between services that have the same host. */
+import { get } from 'node:http';
+import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
+import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+import { NO_TRAEFIK, startTraefik } from '../traefik.js';
+
+t.setTimeout(0);
+
+const SERVER = join(import.meta.dirname, '../instance-server.js');
+
+t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  const { client } = cluster;
+  const folder = temporary(t);
+  t.match(await cluster.cli('prometheus', folder), { code: 0 });
+  const url = await startTraefik(t, cluster.local, folder);
+  const ask = (host: string, path = '/'): Promise<string> =>
+    new Promise((resolve) =>
+      get(url + path, { headers: { host } }, (response) =>
+        resolve(
+          text(response).then((body) =>
+            response.statusCode === 200 ? body : `${response.statusCode}`,
+          ),
+        ),
+      ).on('error', ({ message }) => resolve(message)),
+    );
+  const until = (host: string, path: string, answer: string) =>
+    waitFor(`${answer} from ${host}${path}`, async () => (await ask(host, path)) === answer);
+  const deploy = (id: string, route: Required<ServiceDefinition>['route'], replicas: number) =>
+    client.services.upsert(id, {
+      command: [process.execPath, SERVER],
+      env: { VERSION: id },
+      ports: ['http'],
+      healthCheck: { http: '/', timeout: '10s' },
+      update: { minHealthyTime: 0 },
+      shutdownDelay: 0,
+      route,
+      replicas,
+    });
+
+  await deploy('live', { hosts: ['shop.example', 'www.shop.example'] }, 1);
+  await deploy('renamed', { host: 'shop.example' }, 1);
+  // These would respond with 503 if they won.
+  await deploy('a-copy', { host: 'www.shop.example', entryPoints: ['web'] }, 0);
+  await deploy('z-copy', { host: 'www.shop.example', entryPoints: ['web', 'other'] }, 0);
+  await deploy('rule', { rule: 'Host(`shop.example`) || Host(`blog.example`)' }, 0);
+  await until('shop.example', '/', 'live');
+  await until('blog.example', '/', '503');
+  for (let round = 0; round < 4; round++) {
+    await deploy('path', { host: 'shop.example', pathPrefix: `/${round}` }, 0);
+    await until('shop.example', `/${round}`, '503');
+    t.same([await ask('shop.example'), await ask('www.shop.example')], ['live', 'live']);
+  }
+  t.match(await cluster.cli('services', 'renamed'), { stdout: /because service live has had/ });
+
+  await client.services.waitFor('renamed', { timeout: WAIT_MS });
+  await client.services.delete('live');
+  await until('shop.example', '/', 'renamed');
+  await until('www.shop.example', '/', '503');
+});

@@ -1,0 +1,71 @@
+/** The checks of python/, its wheel, and its client on a real cluster. */
+import { execFile } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { packageVersion } from '../../../src/shared/package.js';
+import t from '../../exact-tap.js';
+import { packageRoot } from '../../support/package-root.js';
+import { NEEDS_PYTHON, needsPackages, PYTHON } from '../../support/python.js';
+import { TestCluster, temporary } from '../cluster.js';
+
+t.setTimeout(0);
+
+const run = (program: string, args: string[], env: NodeJS.ProcessEnv = {}): Promise<string> =>
+  promisify(execFile)(program, args, {
+    cwd: join(packageRoot(), 'python'),
+    env: { ...process.env, ...env },
+  }).then(
+    ({ stdout, stderr }) => stdout + stderr,
+    ({ stdout, message }) => Promise.reject(new Error(stdout + message)),
+  );
+
+t.test('its own tests pass', NEEDS_PYTHON, async (t) => {
+  t.match(await run(PYTHON, ['-m', 'unittest', 'discover', 'tests']), /^Ran \d\d+ tests.*^OK$/ms);
+});
+
+t.test("the Django backend's tests pass", needsPackages('django'), async (t) => {
+  t.match(await run(PYTHON, ['-m', 'unittest', 'tests.with_django']), /^Ran \d\d+ tests.*^OK$/ms);
+});
+
+t.test('ruff and mypy find nothing', needsPackages('ruff', 'mypy'), async (t) => {
+  for (const command of ['ruff check', 'ruff format --check', 'mypy'])
+    await t.resolves(run(PYTHON, ['-m', ...command.split(' ')]));
+});
+
+// django.test.ts installs it with pip.
+t.test('uv installs the wheel offline', needsPackages('ruff', 'mypy'), async (t) => {
+  const folder = temporary(t);
+  const uv = (...args: string[]) =>
+    run(join(PYTHON, '../uv'), [...args, '--offline', '--no-cache'], { VIRTUAL_ENV: folder });
+  await uv('venv', '--python', PYTHON, folder);
+  await uv('pip', 'install', '--no-index', '--find-links', '../dist/python', 'quorate');
+  const script = 'import quorate.client; print(quorate.__version__)';
+  t.equal(await run(join(folder, 'bin/python'), ['-Ic', script]), `${packageVersion()}\n`);
+});
+
+t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) => {
+  const file = join(temporary(t), 'jobs.mjs');
+  writeFileSync(
+    file,
+    `export default {
+      echo: (input) => input,
+      fail() { throw Object.assign(new Error('no'), { code: 'own' }) },
+      approve: (_, { waitForSignal }) => waitForSignal('go'),
+    }`,
+  );
+  const { client, local } = await TestCluster.start(t, {
+    workers: ['w1'],
+    workerArgs: ['--handlers', file],
+  });
+  const { token } = await client.tokens.create({ name: 'python', role: 'submit' });
+  const leader = await local.leader();
+  const ids = [...new Set([leader, ...local.managers.keys()])];
+  const output = await run(PYTHON, ['-m', 'unittest', 'tests.on_cluster'], {
+    QUORATE_MANAGERS: ids.map((id) => local.addressOf(id).replace('https://', '')).join(),
+    QUORATE_TOKEN: token,
+    MANAGER_PIDS: JSON.stringify(ids.map((id) => local.managers.get(id)?.pid)),
+  });
+  t.match(output, /^OK$/m);
+  t.equal((await client.listTasks({ label: 'test=failover' })).length, 120);
+});

@@ -1,0 +1,118 @@
+/** Backups, offline replay and salvage of a backlog whose texts have left memory. */
+import assert from 'node:assert/strict';
+import { hash } from 'node:crypto';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import type { LogIndex } from '../../../raft/ids.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
+import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
+import { createBackup } from '../../../src/manager/backup/create.js';
+import { openBackup, saveBackup } from '../../../src/manager/backup/file.js';
+import { backUpStopped } from '../../../src/manager/bootstrap/offline-backup.js';
+import { readUnapplied, replay } from '../../../src/manager/bootstrap/replay.js';
+import { restore } from '../../../src/manager/bootstrap/restore.js';
+import { openSalvage } from '../../../src/manager/bootstrap/salvage.js';
+import { openStopped } from '../../../src/manager/bootstrap/stopped.js';
+import { startManager } from '../../../src/manager/manager.js';
+import type { Command } from '../../../src/model/command.js';
+import { taskId } from '../../../src/model/ids.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import { configOf, founded } from '../../bootstrapped.js';
+import t from '../../exact-tap.js';
+import { checkInvariants } from '../../invariants.js';
+import { handler, submit } from '../../unit/cluster/helpers.js';
+import { until } from '../../unit/manager/process-helpers.js';
+import { temporary } from '../cluster.js';
+
+const IDS = Array.from({ length: 801 }, (_, n) => taskId(`t${n}`));
+const CANCELLED = IDS.filter((_, n) => n % 100 === 7);
+const toInput = (id: string): string => `${hash('sha512', id)} ü`.padEnd(900, id);
+const remind = (id: string): Command =>
+  submit(id, { run: { ...handler, input: toInput(id) }, labels: { id }, headers: { trace: id } });
+
+/** Checks that each task has its own texts and state. Returns the ids of those that are lost. */
+async function listLost(directory: string): Promise<string[]> {
+  const { storage } = await openStopped(directory);
+  try {
+    const { state } = await replay(storage, await readUnapplied(storage));
+    checkInvariants(state);
+    assert.ok(![...state.tasks.values()].every(hasTexts), 'the backlog is large');
+    return IDS.filter((id) => {
+      const task = findTask(state, id, (key) => storage.getState(key));
+      if (task === null || task.status.state === 'failed') return true;
+      const { input, own, status } = readTexts(state, task);
+      assert.deepEqual(
+        [JSON.parse(input as string), own.labels, own.headers, status.state],
+        [toInput(id), { id }, { trace: id }, CANCELLED.includes(id) ? 'cancelled' : 'pending'],
+      );
+      return false;
+    });
+  } finally {
+    await storage.close();
+  }
+}
+
+t.test('every task keeps its texts, and damage costs only the tasks that it hits', async (t) => {
+  const root = temporary(t);
+  const at = (name: string): string => join(root, name);
+  const into = (name: string) => ({
+    directory: at(name),
+    random: systemRandom,
+    wallMs: Date.now(),
+  });
+  fs.mkdirSync(at('live'));
+  const alone = founded(1);
+  const anywhere = { host: '127.0.0.1', port: 0 };
+  const config = configOf(alone, 1, {
+    clusterId: 'backlog',
+    timing: { flushIntervalMs: 3_600_000 },
+    limits: { maxReserveBytes: 0 },
+  });
+  const { bootstrap } = alone;
+  const manager = await startManager(
+    { ...config, directory: at('live'), listen: { peer: anywhere, api: anywhere } },
+    {
+      logger: silentLogger,
+      first: { bootstrap, known: { index: 0 as LogIndex, text: bootstrap.book } },
+    },
+  );
+  try {
+    const { replica } = manager;
+    const say = (...commands: Command[]) => replica.propose(commands, 1000, 'internal');
+    await until(() => replica.state.version.number > 1, 'it leads');
+    await say({ type: 'updateSettings', settings: { maxStateBytes: 8 << 20 } });
+    await say(...IDS.slice(1).map(remind));
+    await until(() => replica.state.tasks.texts.heldBytes === 0, 'the texts have left memory');
+    // These changes of stored packs are only in the log when the directory is copied.
+    await say(remind('t0'));
+    for (const id of CANCELLED) await say({ type: 'cancel', taskId: id, reason: '' });
+    fs.cpSync(at('live'), at('killed'), { recursive: true });
+    const backup = await createBackup({ replica, clock: systemClock, version: 'test' });
+    await saveBackup(at('online.backup'), backup);
+  } finally {
+    await manager.stop();
+  }
+
+  await (await openSalvage(at('killed'))).save(into('salvaged'));
+  await backUpStopped(at('killed'), at('offline.backup'), () => {});
+  for (const name of ['online', 'offline'])
+    await restore(await openBackup(at(`${name}.backup`)), { ...into(name), name: 'm1' });
+  for (const name of ['killed', 'salvaged', 'online', 'offline'])
+    t.same(await listLost(at(name)), [], name);
+
+  // A restored directory has no log from which the record could be made again.
+  for (const name of fs.readdirSync(at('online/db'))) {
+    const file = fs.readFileSync(at(`online/db/${name}`));
+    if (file.length < 50_000) continue;
+    const middle = file.length >> 1;
+    fs.writeFileSync(at(`online/db/${name}`), file.fill(7, middle, middle + 64));
+  }
+  const { report, save } = await openSalvage(at('online'));
+  await save(into('damaged'));
+  const lost = await listLost(at('damaged'));
+  t.ok(lost.length > 0 && lost.length < 100, `${lost.length} tasks are lost`);
+  t.same(report.losses.map(({ id }) => id).sort(), lost.sort());
+  await t.rejects(listLost(at('online')), { code: 'storageDamaged' });
+});

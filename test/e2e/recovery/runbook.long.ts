@@ -1,0 +1,229 @@
+/** Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in. */
+import { rmSync } from 'node:fs';
+import type { LocalManager } from '../../../src/cli/lib/children.js';
+import t, { type Test } from '../../exact-tap.js';
+import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from '../cluster.js';
+import { getCommands } from '../runbook.js';
+
+t.setTimeout(0);
+
+/** A wall clock that is eight days ahead, for a whole process. */
+const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${8 * 86_400_000};`;
+
+/** Managers that were started by hand, by their names. */
+const byHand = new Map<string, CliCall>();
+
+/** Runs the commands in order. A manager keeps running in the background. */
+async function type(
+  t: Test,
+  cluster: TestCluster,
+  place: LocalManager,
+  commands: readonly string[][],
+  more: readonly string[] = [],
+): Promise<CliResult[]> {
+  const output: CliResult[] = [];
+  for (const words of commands) {
+    if (words[0] === 'manager') {
+      const manager = startCli(t, [
+        ...words,
+        '--listen-peer',
+        `127.0.0.1:${place.peerPort}`,
+        '--max-reserve-bytes',
+        '0',
+        '--tls',
+      ]);
+      byHand.set(place.name, manager);
+      await waitFor(
+        'the manager to serve',
+        () => manager.stdout().includes('serves'),
+        () => manager.stdout() + manager.stderr(),
+      );
+    } else output.push(await cluster.cli(...words, ...more));
+  }
+  return output;
+}
+
+const getNames = (place: LocalManager, other: LocalManager): Record<string, string> => ({
+  DIRECTORY: place.directory,
+  NAME: place.name,
+  'HOST:PORT': other.address.replace('https://', ''),
+});
+
+t.test('a machine is gone; then two are gone', async (t) => {
+  const cluster = await TestCluster.start(t, { workers: [] });
+  const { local, client } = cluster;
+  const [first, second, third] = local.places as [LocalManager, LocalManager, LocalManager];
+  const lose = async ({ serverId, name, directory }: LocalManager): Promise<void> => {
+    const manager = byHand.get(name);
+    manager?.process.kill('SIGKILL');
+    await manager?.done;
+    const child = local.managers.get(serverId);
+    if (child?.alive === true) await local.kill(child);
+    rmSync(directory, { recursive: true });
+  };
+  /** `quorate join` contacts a running manager. The new manager listens at the old address. */
+  const replace = async (place: LocalManager, by: LocalManager): Promise<void> => {
+    const [join, manager] = getCommands('QuorateManagerDown', getNames(place, by)) as [
+      string[],
+      string[],
+    ];
+    const own = manager.map((word, at) =>
+      manager[at - 1] === '--listen' ? place.address.replace('https://', '') : word,
+    );
+    const [joined] = await type(t, cluster, place, [join, own]);
+    t.equal(joined?.code, 0, joined?.stderr ?? '');
+  };
+  const voters = async (): Promise<number> =>
+    (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'follower')
+      .length;
+
+  await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
+  await lose(third);
+  await replace(third, first);
+  await waitFor('three voters', async () => (await voters().catch(() => 0)) === 3);
+  t.equal((await client.getTask('before')).state, 'pending');
+
+  await lose(second);
+  await lose(third);
+  // A leader alone notices within an election timeout.
+  await waitFor(
+    'status to say that nobody leads',
+    async () =>
+      (await type(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]?.code ===
+      3,
+  );
+  await local.kill(
+    local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,
+  );
+  const [recovered] = await type(
+    t,
+    cluster,
+    first,
+    getCommands('QuorateNoLeader', getNames(first, first)).slice(1, 2),
+    ['--yes'],
+  );
+  t.equal(recovered?.code, 0, recovered?.stderr ?? '');
+  await type(t, cluster, first, getCommands('QuorateNoLeader', getNames(first, first)).slice(2));
+  await waitFor(
+    'the survivor to serve',
+    async () => (await client.getTask('before').catch(() => null))?.state === 'pending',
+  );
+  await replace(second, first);
+  await waitFor(
+    'the second one to be there',
+    async () =>
+      (await client.managers.getMembership().catch(() => ({ managers: [] }))).managers.length === 2,
+  );
+});
+
+/** A planted bug: this process reads a random value for one priority in the log. */
+const NONDETERMINISTIC = `data:text/javascript,const parse = JSON.parse; JSON.parse = (text, revive) => parse(String(text).replace('"priority":77', '"priority":' + Math.ceil(Math.random() * 50)), revive);`;
+
+t.test('a manager has diverged', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    workers: [],
+    managerArgs: ['--replace-after', '1s'],
+  });
+  const { local, client } = cluster;
+  const [first, , third] = local.places as [LocalManager, LocalManager, LocalManager];
+  const [verify, join, command, verifyAgain] = getCommands(
+    'QuorateStateDiverged',
+    getNames(third, first),
+  ) as [string[], string[], string[], string[]];
+  const manager = command.map((word, at) =>
+    command[at - 1] === '--listen' ? third.address.replace('https://', '') : word,
+  );
+  const stop = async (call: CliCall | undefined): Promise<void> => {
+    call?.process.kill('SIGTERM');
+    t.equal((await call?.done)?.code, 0, 'it stops cleanly');
+  };
+  const untilConsistent = () =>
+    waitFor('three equal digests', async () => {
+      const { outcome, managers } = await client.cluster.verify();
+      return outcome === 'consistent' && managers.length === 3;
+    });
+  const getMetrics = async (): Promise<string> =>
+    (await cluster.fetch(`${third.address}/metrics`)).text();
+
+  await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
+  await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
+  const faulty = startCli(
+    t,
+    [...manager, '--listen-peer', `127.0.0.1:${third.peerPort}`, '--tls'],
+    {
+      env: { NODE_OPTIONS: `--import ${encodeURI(NONDETERMINISTIC)}` },
+    },
+  );
+  await untilConsistent();
+  await client.submit({ id: 'odd', priority: 77, run: { type: 'handler', name: 'digest' } });
+  const found = await cluster.cli(...verify);
+  t.equal(found.code, 1, found.stderr);
+  t.match(found.stdout, /state of m3 differs from that of the majority \(kinds of records: t\)/);
+  await waitFor('the metric', async () => /^quorate_state_diverged 1$/m.test(await getMetrics()));
+
+  await stop(faulty);
+  await type(t, cluster, third, [manager]);
+  t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
+  t.equal((await cluster.fetch(`${third.address}/readyz`)).status, 503);
+  t.equal((await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`)).status, 503);
+  t.match((await cluster.cli('status')).stdout, /m3 .* diverged .*Replace it/s);
+  const viaDiverged = await startCli(t, ['tasks', 'odd', '--json'], {
+    managers: [third.address, first.address],
+  }).done;
+  t.match(viaDiverged.stdout, /"priority":77/, 'a client goes to another manager');
+
+  await stop(byHand.get(third.name));
+  const [joined] = await type(t, cluster, third, [join, manager]);
+  t.match(joined?.stdout, /its old data is in/, joined?.stderr ?? '');
+  await untilConsistent();
+  t.equal((await cluster.cli(...verifyAgain)).code, 0);
+  t.match(await getMetrics(), /^quorate_state_diverged 0$/m);
+  const repaired = await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`);
+  t.match(await repaired.json(), { priority: 77 });
+});
+
+t.test('a clock is wrong, a task does not run, and a disk needs room', async (t) => {
+  const cluster = await TestCluster.start(t, { workers: ['w1'] });
+  const { local, client } = cluster;
+  const place = local.places.find(({ serverId }) => serverId === 3) as LocalManager;
+  await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
+  const expect = local.places
+    .map(({ name, address }) => `${name}=${address.replace('https://', '')}`)
+    .join(',');
+  startCli(
+    t,
+    [
+      'manager',
+      '--name',
+      place.name,
+      '--data-dir',
+      place.directory,
+      '--tls',
+      '--initial-cluster',
+      expect,
+      '--listen-peer',
+      `127.0.0.1:${place.peerPort}`,
+    ],
+    {
+      env: { NODE_OPTIONS: `--import ${encodeURI(AHEAD)}` },
+    },
+  );
+  const seen = await waitFor('status to name the clock', async () => {
+    const { stdout } = await cluster.cli('status');
+    return stdout.includes('clock of manager') ? stdout : null;
+  });
+  t.match(seen, new RegExp(`clock of manager ${place.name} is 6912\\d\\d s ahead`));
+
+  await client.submit({ id: 'stuck', run: { type: 'handler', name: 'nobodyHasIt' } });
+  const [listed, explained] = await type(
+    t,
+    cluster,
+    place,
+    getCommands('QuorateHighQueueLatency', { ID: 'stuck' }),
+  );
+  t.match(listed?.stdout, /stuck/);
+  t.match(explained?.stdout, /nobodyHasIt/);
+
+  const [forgot] = await type(t, cluster, place, getCommands('QuorateDiskFull', {}));
+  t.same([forgot?.code, forgot?.stdout.trim()], [0, 'no task finished that long ago']);
+});

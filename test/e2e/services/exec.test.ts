@@ -1,0 +1,337 @@
+/** Commands in the instances of real programs and containers, over TLS. EXEC_MIB sets the size of a dump. */
+import { execFileSync, spawn } from 'node:child_process';
+import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { chmodSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
+import { join } from 'node:path';
+import { PassThrough } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import type { ExecOptions, ExecWriter } from '../../../src/client/exec.js';
+import { QuorateClient } from '../../../src/client/index.js';
+import type { CreatedExec, ExecProgress } from '../../../src/protocol/schemas/exec.js';
+import { sleep, systemClock } from '../../../src/shared/clock.js';
+import { DockerClient } from '../../../src/worker/executors/docker/client.js';
+import {
+  readUntilClosed,
+  startContainerCommand,
+} from '../../../src/worker/executors/docker/command.js';
+import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
+import t, { type Test } from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { CLI, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+
+const DUMP_MIB = Number(process.env['EXEC_MIB'] ?? 8);
+const WAIT = { timeout: '2m' };
+const NO_TIMEOUT = { timeout: 0 };
+const SERVICE = {
+  command: ['sleep', '9999'],
+  env: { GREETING: 'hello' },
+  resources: { memory: '200MiB' },
+  shutdownDelay: 0,
+  stopTimeout: 0,
+  update: { minHealthyTime: 0 },
+};
+
+const isRunning = (word: string): boolean =>
+  readdirSync('/proc').some((pid) => tryReadFile(`/proc/${pid}/cmdline`)?.includes(word));
+
+const onOutput = (listener: (bytes: Uint8Array) => unknown): ExecWriter => ({
+  write: async (bytes, done) => {
+    await listener(bytes);
+    done();
+  },
+});
+
+/**
+ * Starts a pipeline that creates a file in `folder` if it sees the end of its input. It has no
+ * variable by which it could be found. `isClean` waits until it is gone, and says whether it did not.
+ */
+async function startReader({ services }: QuorateClient, folder: string) {
+  const word = randomBytes(8).toString('hex');
+  const script = `trap '' TERM HUP; cat | { cat; : > ${folder}/${word}; }`;
+  const [stdin, stdout] = [new PassThrough(), new PassThrough()];
+  const command = ['env', '-i', 'PATH=/bin', 'sh', '-c', script];
+  const result = services.exec('a', command, { stdin, stdout });
+  stdin.write('first');
+  await Promise.race([once(stdout, 'data'), result]);
+  const isClean = async (): Promise<boolean> => {
+    await waitFor('the end of the command', () => !isRunning(word));
+    return !readdirSync(folder).includes(word);
+  };
+  return { stdin, result, isClean };
+}
+
+/** What holds for the service `a`, whether it is a program or a container. */
+async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid: number) {
+  const { client, local } = cluster;
+  const sh = (script: string, options?: ExecOptions) =>
+    client.services.exec('a', ['sh', '-c', script], options);
+  await client.services.waitFor('a', WAIT);
+
+  t.match(await sh('id -u; cat; echo $GREETING >&2; exit 7', { stdin: 'é' }), {
+    exitCode: 7,
+    stdout: `${uid}\né`,
+    stderr: 'hello\n',
+  });
+  t.match(await sh('kill -KILL $$'), { exitCode: 137 });
+  t.match(
+    await sh('head -c 1', { stdin: 'x'.repeat(4 << 20) }),
+    { exitCode: 0, stdout: 'x' },
+    'unread input',
+  );
+  const missing = await client.services.exec('a', ['no-such-program']);
+  t.match(
+    [String(missing.exitCode), missing.stdout + missing.stderr],
+    [/^12[67]$/, /no-such-program/],
+  );
+  t.match(await cluster.cli('services', 'exec', 'a', '--', 'sh', '-c', 'echo $0; exit 9', '-T'), {
+    code: 9,
+    stdout: '-T\n',
+  });
+
+  const block = randomBytes(1 << 20);
+  const [sent, received] = [createHash('sha1'), createHash('sha1')];
+  async function* dump() {
+    for (let index = 0; index < DUMP_MIB; index++) {
+      if (index === DUMP_MIB / 2 && local.addresses.length > 1) await cluster.killLeader();
+      block.writeUInt32BE(index);
+      sent.update(block);
+      yield block;
+    }
+  }
+  const stdout = onOutput((bytes) => received.update(bytes));
+  t.match(await sh('cat', { stdin: dump(), stdout }), { exitCode: 0 });
+  t.equal(received.digest('hex'), sent.digest('hex'), 'each byte arrives once, also in a failover');
+  t.same(await client.listAuditEvents({ type: 'node.lost' }), []);
+
+  const complete = await startReader(client, folder);
+  complete.stdin.end();
+  await complete.result;
+  t.notOk(await complete.isClean(), 'a complete input ends');
+
+  const broken = await startReader(client, folder);
+  broken.stdin.destroy(new Error('the disk failed'));
+  await t.rejects(broken.result, { message: 'the disk failed' });
+  t.ok(await broken.isClean(), 'a broken input does not');
+
+  const { id, token } = await client.tokens.create({
+    name: 'team',
+    role: 'execute',
+    queues: ['a'],
+  });
+  const team = new QuorateClient({ managers: local.addresses, token });
+  t.teardown(() => team.close());
+  const revoked = await startReader(team, folder);
+  await client.tokens.revoke(id);
+  await t.rejects(revoked.result, { code: 'tokenInvalid' });
+  t.ok(await revoked.isClean(), 'it ends with its token');
+
+  const replaced = await startReader(client, folder);
+  await client.services.restart('a');
+  // A slow engine reports the death of the command long before that of its container.
+  const end = await replaced.result.then(
+    ({ exitCode }) => `${exitCode}`,
+    ({ code }) => code,
+  );
+  t.match(end, /^(execInterrupted|137)$/);
+  t.ok(await replaced.isClean(), 'it ends with its instance');
+  await client.services.waitFor('a', WAIT);
+}
+
+async function checkWorkerDeath(t: Test, cluster: TestCluster, folder: string): Promise<void> {
+  const reader = await startReader(cluster.client, folder);
+  await cluster.killWorker('w1');
+  t.ok(await reader.isClean(), 'it ends with its worker');
+  await cluster.local.startWorker('w1').ready;
+  await t.rejects(reader.result, { code: 'execInterrupted' });
+}
+
+/** The command is held to what the process of the instance is held to. */
+async function checkLimits(t: Test, { client }: TestCluster): Promise<void> {
+  const stop = new AbortController();
+  const result = client.services.exec('a', ['sleep', '9998'], { signal: stop.signal });
+  const id = (await client.services.listEndpoints('a'))[0]?.id;
+  const read = async (seconds: number) => {
+    const isIt = (pid: string) =>
+      tryReadFile(`/proc/${pid}/cmdline`)?.startsWith(`sleep\0${seconds}\0`) &&
+      tryReadFile(`/proc/${pid}/environ`)?.includes(`QUORATE_TASK_ID=${id}`);
+    const pid = await waitFor('the process', () => readdirSync('/proc').find(isIt) ?? false);
+    const [status, ...rest] = ['status', 'cgroup', 'limits'].map((name) =>
+      readFileSync(`/proc/${pid}/${name}`, 'utf8'),
+    );
+    return [status?.match(/^(Uid|Gid|Groups|Cap\w+|NoNewPrivs):.*/gm), ...rest];
+  };
+  t.same(await read(9998), await read(9999));
+  stop.abort();
+  await t.rejects(result, { name: 'AbortError' });
+}
+
+/** A worker that is not root, or is in a container itself, kills with the shell of the image. */
+async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string): Promise<void> {
+  const docker = new DockerClient(engine.socket);
+  const container = engine.docker('ps', '-q', '--no-trunc');
+  const { PATH } = process.env;
+  process.env['PATH'] = `${folder}:${PATH}`;
+  for (const [wrapper, envFlag] of [
+    ['setpriv --reuid 65534 --inh-caps +dac_override --ambient-caps +dac_override', '-i'],
+    ['unshare --pid --fork --mount-proc', '--'],
+  ] as const) {
+    writeFileSync(`${folder}/perl`, `#!/bin/sh\nexec ${wrapper} /usr/bin/perl "$@"`, {
+      mode: 0o755,
+    });
+    const command = ['env', envFlag, '/bin/sh', '-c', `cat | { echo; cat; : > ${folder}/end; }`];
+    const stdout = new PassThrough();
+    const output = { bufferedBytes: 0, write: () => stdout.write('.') };
+    const running = await startContainerCommand(
+      docker,
+      container,
+      { command, terminal: null },
+      output,
+      systemClock,
+    );
+    await once(stdout, 'data');
+    running.kill();
+    t.equal(await running.exited, 137, wrapper);
+    await waitFor('the end of the pipeline', () => !isRunning(`${folder}/end`));
+    t.notOk(readdirSync(folder).includes('end'));
+  }
+  process.env['PATH'] = PATH;
+  docker.close();
+}
+
+async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
+  const { client, local } = cluster;
+  await client.services.waitFor('a', WAIT);
+  const leader = local.addressOf(await local.leader());
+  const follower = local.addresses.find((address) => address !== leader);
+  const headers = { 'content-type': 'application/json' };
+  const post = async (path: string, body: object) => {
+    const request = { method: 'POST', headers, body: JSON.stringify(body) };
+    return (await cluster.fetch(follower + path, request)).json();
+  };
+  const { id, instanceId } = (await post('/v1/services/a/exec', {
+    command: ['cat'],
+  })) as CreatedExec;
+  const step = { instanceId, stdin: { from: 0, data: btoa('hi'), end: true }, outputFrom: 0 };
+  const read = async () => ((await post(`/v1/execs/${id}`, step)) as ExecProgress).output[0];
+  t.same(await waitFor('output', read), { stream: 'stdout', data: btoa('hi') }, 'via a follower');
+}
+
+function openFolder(t: Test, mode = 0o777): string {
+  const folder = temporary(t);
+  chmodSync(folder, mode);
+  return folder;
+}
+
+t.test(
+  'programs',
+  { ...NO_TIMEOUT, skip: process.platform !== 'linux' && 'needs /proc' },
+  async (t) => {
+    const uid = process.getuid?.() || 65534;
+    const folder = openFolder(t);
+    const cluster = await TestCluster.start(t, {
+      workers: ['w1'],
+      workerArgs: [
+        '--allow-service-exec',
+        '--exec-user',
+        String(uid),
+        '--volumes',
+        openFolder(t, 0o755),
+      ],
+    });
+    await cluster.client.services.upsert('a', { ...SERVICE, volumes: [{ name: 'a' }] });
+    await checkFollower(t, cluster);
+    await checkCommands(t, cluster, folder, uid);
+    await checkLimits(t, cluster);
+    await checkWorkerDeath(t, cluster, folder);
+  },
+);
+
+t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, async (t) => {
+  const folder = openFolder(t);
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const cluster = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--allow-service-exec', '--docker-host', engine.socket],
+  });
+  const { client, local } = cluster;
+  await client.services.upsert('a', {
+    ...SERVICE,
+    image: IMAGE,
+    user: '1000',
+    volumes: [{ name: 'a', target: '/data' }],
+    ulimits: { nofile: 900 },
+    mounts: [
+      { source: folder, target: folder, shared: true },
+      { source: '/bin/stty', target: '/bin/stty', readOnly: true },
+    ],
+  });
+  await checkCommands(t, cluster, folder, 1000);
+  await checkLimits(t, cluster);
+
+  // Some of these commands exit while the last of their output is still in the engine.
+  const sizes = Array.from({ length: 14 }, (_, index) => 1_400_000 + 100_000 * index);
+  const readLate = async (size: number): Promise<number> => {
+    let total = 0;
+    const stdout = onOutput(async ({ length }) => {
+      // The delay is the fault under test: it outlasts the time for which Docker keeps that output.
+      if (total === 0) await sleep(systemClock, 4000);
+      total += length;
+    });
+    await client.services.exec('a', ['head', '-c', String(size), '/dev/zero'], { stdout });
+    return total;
+  };
+  t.same(await Promise.all(sizes.map(readLate)), sizes, 'a slow reader loses nothing');
+
+  const quorate = `${process.execPath} ${CLI} services exec a`;
+  const line = `stty rows 30 cols 100; tty; ${quorate} -- sh; echo code $?; stty -a`;
+  const terminal = spawn('script', ['-qec', line, '/dev/null'], {
+    env: { ...process.env, ...environmentFor(local.addresses) },
+  });
+  t.teardown(() => void terminal.kill('SIGKILL'));
+  let screen = '';
+  terminal.stdout.on('data', (chunk) => {
+    screen += chunk;
+  });
+  const type = (keys: string, expected: RegExp) => {
+    terminal.stdin.write(keys);
+    return waitFor(
+      String(expected),
+      () => expected.test(screen),
+      () => screen,
+    );
+  };
+  await type('', /\$ $/);
+  await type('while :; do stty size; sleep 0.1; done\r', /30 100/);
+  execFileSync('stty', ['-F', screen.split('\r')[0] as string, 'rows', '40']);
+  await type('', /40 100/);
+  await type('\x03', /\$ $/);
+  await type('exit 5\r', /icanon/);
+  t.match(screen, /code 5.* icanon/s, 'a terminal has its size and Ctrl-C, and is restored');
+
+  await checkOtherWorkers(t, engine, folder);
+  await checkWorkerDeath(t, cluster, folder);
+  const adopted = await waitFor('the adopted container', () =>
+    client.services.exec('a', ['id', '-u']).catch(() => null),
+  );
+  t.equal(adopted.stdout, '1000\n');
+});
+
+t.test('output is complete if the engine closes with input unread', async (t) => {
+  const path = join(temporary(t), 'engine');
+  const server = createServer({ pauseOnConnect: true }).listen(path);
+  t.teardown(() => server.close());
+  const socket = connect({ path, allowHalfOpen: true });
+  const [engine] = await once(server, 'connection');
+  await new Promise((resolve) => socket.write('unread', resolve));
+  engine.write('output');
+  await once(socket, 'readable');
+  engine.destroy();
+  t.match(await once(socket, 'error'), [{ code: 'ECONNRESET' }]);
+  t.equal(await text(readUntilClosed(socket)), 'output');
+});

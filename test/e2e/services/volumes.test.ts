@@ -1,0 +1,330 @@
+/** Volumes on real workers, with programs and with containers. */
+import { spawnSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t, { type Test } from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+
+const LIMIT = { timeout: WAIT_MS };
+
+async function startCluster(t: Test, workerArgs: string[] = []) {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [], workerArgs });
+  const folder = temporary(t);
+  fs.chmodSync(folder, 0o755);
+  const { client, local } = cluster;
+  const at = (...names: string[]): string => join(folder, ...names);
+  let seen = '';
+  return {
+    cluster,
+    client,
+    at,
+    start: (node: string, ...args: string[]) =>
+      local.startWorker(node, ['--volumes', at(node), ...args]).ready,
+    stop: (node: string, signal: NodeJS.Signals) =>
+      local.stopOne(local.workers.get(node) as Child, 120_000, signal),
+    untilLog: (node: string, expected: string) =>
+      waitFor(
+        `the log on ${node} to be ${expected}`,
+        () => {
+          const path = at(node, 'db', 'data', 'log');
+          seen = fs.existsSync(path) ? fs.readFileSync(path, 'utf8') : 'no log';
+          return seen.trim().replaceAll('\n', ' ') === expected;
+        },
+        () => seen,
+      ),
+    untilBlocked: (reason: RegExp) =>
+      waitFor(
+        `db to wait for ${reason}`,
+        async () => {
+          seen = (await client.services.get('db')).blocked ?? '';
+          return reason.test(seen);
+        },
+        () => seen,
+      ),
+  };
+}
+
+/** Takes a second to stop, so that a successor which does not wait would show in the log. */
+const SERVER = `cd $QUORATE_VOLUME_DB; trap 'sleep 1; echo stop >> log; exit' TERM
+echo start >> log; while :; do sleep 0.1 & wait; done`;
+const DB: ServiceDefinition = {
+  command: ['sh', '-c', SERVER],
+  volumes: [{ name: 'db', target: '/data' }],
+  update: { minHealthyTime: 0 },
+};
+
+t.test('a program keeps its data', { timeout: 0 }, async (t) => {
+  const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t);
+  await start('w1');
+  await client.services.upsert('db', DB);
+  await untilLog('w1', 'start');
+  await start('w2');
+
+  const run = (volume: string, script: string) =>
+    cluster.cli('run', '--volume', volume, '--', 'sh', '-c', script);
+  t.match(await run('db:ro', 'cat $QUORATE_VOLUME_DB/log'), { code: 0, stdout: 'start\n' });
+  const skip = spawnSync('unshare', ['--mount', 'true']).status !== 0 && 'needs the right to mount';
+  await t.test('a reader cannot write', { skip }, async (t) => {
+    t.match(await run('db:ro', 'rm $QUORATE_VOLUME_DB/log'), { stderr: /Read-only file system/ });
+  });
+  t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
+  t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
+  await client.nodes.undrain('w1');
+
+  const member = (script: string) => ({
+    run: { type: 'exec' as const, argv: ['sh', '-c', `cd $QUORATE_VOLUME_MY_FILES; ${script}`] },
+    volumes: [{ name: 'my-files', shared: true }],
+  });
+  await client.workflows.submit({
+    id: 'flow',
+    tasks: [
+      { id: 'a', ...member('echo a > a') },
+      { id: 'b', ...member('echo b > b') },
+      { id: 'both', ...member('cat a b'), dependsOn: ['a', 'b'] },
+    ],
+  });
+  t.equal(
+    (await client.waitFor('flow:both', LIMIT)).result?.output,
+    'a\nb\n',
+    'members pass files',
+  );
+
+  await client.services.waitFor('db', LIMIT);
+  await cluster.killWorker('w1');
+  await start('w1');
+  await untilLog('w1', 'start stop start');
+  t.pass('the program of a killed worker ends before its successor starts');
+
+  await stop('w1', 'SIGINT');
+  await untilBlocked(/^volume db is on node w1, which is gone/);
+  fs.renameSync(at('w1'), at('old-disk'));
+  await start('w1');
+  await untilBlocked(/^volume db is missing on node w1/);
+  t.strictSame(fs.readdirSync(at('w1')), ['.lock'], 'a new disk gets no empty volume');
+
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { stderr: /w2 has no copy/ });
+  await stop('w2', 'SIGINT');
+  t.equal(spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]).status, 0);
+  fs.truncateSync(at('w2', 'db', 'data', 'log'), 3);
+  await start('w2');
+  await t.rejects(client.volumes.move('db', 'w2'), { message: /is incomplete/ });
+  // The worker's own next look comes too late for this.
+  spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]);
+  await client.volumes.move('db', 'w2');
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
+  await untilLog('w2', 'start stop start stop start');
+
+  await client.services.delete('db');
+  await waitFor('the removal', async () => (await client.services.list()).length === 0);
+  t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready$/m });
+  t.match(await cluster.cli('volumes', 'delete', 'db'), {
+    code: 0,
+    stdout: /^db is (being )?deleted/,
+  });
+  await waitFor(
+    'the data to go',
+    () => fs.readdirSync(at('w2')).sort().join() === '.lock,my-files',
+    () => fs.readdirSync(at('w2')).join(),
+  );
+});
+
+t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) => {
+  const { cluster, client, at, start, stop } = await startCluster(t);
+  const write = async (text: string) => {
+    const argv = ['sh', '-c', `cd $QUORATE_VOLUME_DB; echo ${text} >> log; cat log`];
+    const { id } = await client.submit({ run: { type: 'exec', argv }, volumes: [{ name: 'db' }] });
+    return (await client.waitFor(id, LIMIT)).result?.output;
+  };
+  await start('w1');
+  await write('old');
+  fs.mkdirSync(at('w2'));
+  spawnSync('cp', ['-a', at('w1', 'db'), at('w2')]);
+  await start('w2');
+  const { session } = await client.nodes.get('w1');
+  await write('new');
+  await t.rejects(client.volumes.move('db', 'w2'), {
+    code: 'volumeConflict',
+    message: /is outdated/,
+  });
+  t.match(await client.nodes.get('w1'), { session }, 'a writer costs no registration');
+  t.match(await cluster.cli('nodes'), { stdout: /CPU +MEM-USED +DISK-FREE.*\nw1 .* \d+% +[1-9]/ });
+
+  await stop('w1', 'SIGINT');
+  spawnSync('cp', ['-a', at('w2', 'db'), at('w1')]);
+  await start('w1');
+  t.match(await client.volumes.get('db'), { state: 'outdated' }, 'a disk that was set back');
+  t.match(await cluster.cli('volumes', 'move', 'db', 'w1', '--allow-outdated'), { code: 0 });
+  t.equal(await write('again'), 'old\nagain\n');
+
+  const beforeRollout = { command: ['sh', '-c', 'cd $QUORATE_VOLUME_DB'] };
+  await client.services.upsert('db', { ...DB, beforeRollout });
+  await t.rejects(client.services.waitFor('db', LIMIT), /beforeRollout failed/);
+});
+
+t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
+  // A stopping worker would else wait for a replacement, which no other node can run.
+  const args = ['--drain-timeout', '0s'];
+  const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t, args);
+  const { local } = cluster;
+  const succeed = async (...args: string[]) => {
+    const { code, stderr } = await cluster.cli(...args);
+    t.equal(code, 0, `quorate ${args[0]}`, { stderr });
+  };
+  const restore = async (backup: string) => {
+    const { directory, name } = local.places[0] as LocalManager;
+    await local.stopOne(local.managers.get(1) as Child);
+    fs.rmSync(directory, { recursive: true });
+    const target = ['--data-dir', directory, '--name', name];
+    const key = ['--recovery-key-file', local.recoveryKeyFile];
+    await succeed('restore', at(backup), '--take-over', ...target, ...key);
+    await cluster.restart(1);
+    await succeed('resume');
+  };
+  await start('w1');
+  await succeed('backup', at('before'));
+  await client.services.upsert('db', DB);
+  await client.services.waitFor('db', { timeout: WAIT_MS });
+  let log = 'start';
+  await untilLog('w1', log);
+  await succeed('backup', at('after'));
+
+  for (const [backup, reason] of [
+    ['after', /^volume db is missing on node w1/],
+    ['before', /^volume db is unknown, and autoCreateVolumes is off/],
+  ] as const) {
+    await stop('w1', 'SIGINT');
+    fs.renameSync(at('w1'), at('old-disk'));
+    await restore(backup);
+    await start('w1');
+    await client.services.upsert('db', DB);
+    await untilBlocked(reason);
+    t.strictSame(fs.readdirSync(at('w1')), ['.lock'], `${backup}: a new disk stays empty`);
+
+    await stop('w1', 'SIGINT');
+    fs.renameSync(at('old-disk', 'db'), at('w1', 'db'));
+    fs.rmSync(at('old-disk'), { recursive: true });
+    await start('w1');
+    log += ' stop start';
+    await untilLog('w1', log);
+  }
+});
+
+t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start();
+  t.teardown(() => engine.close());
+  const { client, at, start, stop, untilLog } = await startCluster(t, [
+    ...['--docker-host', engine.socket, '--allow-user', '0', '--allow-user', '1000:1001'],
+    ...['--allow-mount', temporary(t)],
+  ]);
+  await start('w1');
+  await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
+  await untilLog('w1', 'start');
+  const run = async (script: string, readOnly: boolean) => {
+    const { id } = await client.submit({
+      run: { type: 'container', image: IMAGE, network: 'none', command: ['sh', '-c', script] },
+      volumes: [{ name: 'db', target: '/v', readOnly }],
+      maxAttempts: 1,
+    });
+    return id;
+  };
+  const reader = await client.waitFor(await run('cat /v/log; touch /v/x 2>/dev/null', true), LIMIT);
+  t.match(reader.result, { output: 'start\n', exitCode: 1 }, 'a reader cannot write');
+
+  const writer = await run('echo task >> /v/log', false);
+  await client.services.waitFor('db', LIMIT);
+  await stop('w1', 'SIGTERM');
+  await start('w1');
+  t.match(await client.explain(writer), { summary: /Its volume has another writer/ });
+  await client.services.delete('db');
+  await untilLog('w1', 'start stop task');
+  t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
+  await client.waitFor(writer, LIMIT);
+
+  engine.docker('create', '--name', 'plain', IMAGE);
+  engine.docker('commit', '--change', 'VOLUME /v/rows /v/rows/1/2/3', 'plain', IMAGE);
+  await client.waitFor(await run('echo kept > /v/rows/a', false), LIMIT);
+  t.equal(fs.readFileSync(at('w1', 'db', 'data', 'rows', 'a'), 'utf8'), 'kept\n');
+  const read = async (script: string) => {
+    const { result } = await client.waitFor(await run(script, true), LIMIT);
+    return `${result?.output ?? ''}${result?.error ?? ''}`;
+  };
+  t.match(await read('cat /v/rows/a >&2; touch /v/rows/b'), /^kept\n.*Read-only file system/);
+
+  const append = 'cat /v/rows/conf/c >> /v/rows/a; touch /v/rows/wal/w; echo shared >> /v/log';
+  await client.services.upsert('shared', {
+    image: IMAGE,
+    network: 'none',
+    command: ['sh', '-ec', `${append}; sleep 1000`],
+    volumes: [
+      { name: 'db', target: '/v', shared: true },
+      { name: 'wal', target: '/v/rows/wal' },
+    ],
+    files: [{ target: '/v/rows/conf/c', content: 'more\n' }],
+    beforeRollout: { command: ['cat', '/v/rows/a', '/v/rows/conf/c'] },
+    update: { minHealthyTime: 0 },
+  });
+  await client.services.waitFor('shared', LIMIT);
+  await untilLog('w1', 'start stop task shared');
+  const rows = at('w1', 'db', 'data', 'rows');
+  t.equal(fs.readFileSync(join(rows, 'a'), 'utf8'), 'kept\nmore\n', 'a shared writer keeps it');
+  t.same(fs.readdirSync(at('w1', 'wal', 'data')), ['w']);
+  const sources = engine.docker('inspect', '-f', '{{json .Mounts}}', engine.docker('ps', '-q'));
+  t.notMatch(sources, /db\/data\//, 'no source is a path that a task can change');
+
+  fs.renameSync(rows, `${rows}.old`);
+  t.equal(await read('ls /v'), 'log\nrows.old\n', 'a reader needs no directory at the VOLUME');
+  fs.symlinkSync(at('w1', 'wal', 'data'), rows);
+  t.match(await read('cat /v/rows/w'), /No such file/, 'a link does not lead to the node');
+  await client.services.delete('shared');
+});
+
+t.test(
+  'neither an image nor an adoption gives a container rights',
+  { skip: PrivateEngine.missing() ?? false, timeout: 0 },
+  async (t) => {
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    const { client, start, stop, untilLog } = await startCluster(t, [
+      '--docker-host',
+      engine.socket,
+    ]);
+    engine.docker('create', '--name', 'plain', IMAGE);
+    engine.docker('commit', '--change', 'LABEL quorate.writes=other', 'plain', 'labelled');
+    engine.docker('create', '--name', 'foreign', 'labelled');
+    await start('w1');
+    const container = { image: 'labelled', network: 'none' };
+    await client.services.upsert('idle', {
+      ...container,
+      command: ['sleep', '1000'],
+      update: { minHealthyTime: 0 },
+    });
+    await client.services.waitFor('idle', LIMIT);
+    await client.services.upsert('db', { ...DB, ...container });
+    await untilLog('w1', 'start');
+
+    const { id } = await client.submit({
+      run: { type: 'container', ...container, command: ['cat', '/proc/self/status'] },
+    });
+    const { result } = await client.waitFor(id, LIMIT);
+    const capabilities = BigInt(`0x${/CapBnd:\s+(\w+)/.exec(result?.output ?? '')?.[1]}`);
+    t.equal(capabilities & (1n << 27n), 0n, 'it lacks CAP_MKNOD');
+
+    await client.services.waitFor('db', LIMIT);
+    const listIds = () => engine.docker('ps', '--quiet').split('\n').filter(Boolean);
+    await stop('w1', 'SIGTERM');
+    const asRoot = listIds();
+    t.equal(asRoot.length, 2);
+    await start('w1', '--allow-user', '1000');
+    t.same(
+      listIds().filter((each) => asRoot.includes(each)),
+      [],
+      'no container of root is left',
+    );
+    await untilLog('w1', 'start stop');
+  },
+);

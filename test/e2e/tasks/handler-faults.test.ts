@@ -1,0 +1,178 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { formatErrorChain } from '../../../src/model/error-text.js';
+import t from '../../exact-tap.js';
+import { isAlive, TestCluster, temporary, waitFor } from '../cluster.js';
+import { FAULTS } from '../handlers.js';
+
+t.setTimeout(0);
+
+t.test('a fault in one handler ends only its own attempt', async (t) => {
+  const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1', 'w2'] });
+  const file = join(temporary(t), 'end');
+  const innocent = ['a', 'b', 'c', 'd', 'e', 'f'];
+  await client.submitMany(
+    innocent.map((id) => ({
+      id,
+      run: { type: 'handler', name: 'untilThere', input: { file } },
+      maxAttempts: 2,
+    })),
+  );
+  const nodes = new Set<string | null>();
+  for (const id of innocent)
+    nodes.add(
+      (
+        await waitFor(`${id} to run`, async () =>
+          [await client.getTask(id)].find(({ state }) => state === 'running'),
+        )
+      ).nodeId,
+    );
+  t.equal(nodes.size, 2, 'each worker has some');
+
+  for (const [at, how] of Object.keys(FAULTS).entries()) {
+    const id = `guilty-${at}`;
+    // Only the fault in the abort listener needs a timeout, which triggers it.
+    await client.submit({
+      id,
+      run: { type: 'handler', name: 'fault', input: { how } },
+      maxAttempts: 1,
+      timeout: how.endsWith('signal') ? 100 : 0,
+    });
+    const task = await waitFor(`${how} to fail`, async () =>
+      [await client.getTask(id)].find(({ state }) => state === 'failed'),
+    );
+    t.match(
+      task.result && formatErrorChain(task.result),
+      how === 'process.exit'
+        ? /called process\.exit\(0\).*handlers\.js/s
+        : /out of place|ECONNREFUSED|^timed out/,
+      how,
+    );
+    const alive = (): number =>
+      [...local.workers.values()].filter(({ pid }) => isAlive(pid as number)).length;
+    if (how === 'process.exit') {
+      await waitFor('one worker to end', () => alive() === 1);
+      t.match(
+        await local.workers.get(task.attempts[0]?.nodeId as string)?.exited,
+        { code: 1 },
+        'the worker exits with 1 although the handler passed 0',
+      );
+    } else t.equal(alive(), 2, `both workers survive ${how}`);
+  }
+
+  writeFileSync(file, '');
+  for (const id of innocent) {
+    const task = await waitFor(`${id} to end`, async () =>
+      [await client.getTask(id)].find(
+        ({ state }) => state !== 'running' && state !== 'assigned' && state !== 'pending',
+      ),
+    );
+    t.match(task, { state: 'succeeded', attempt: 1 }, `${id} lost no attempt`);
+  }
+});
+
+t.test(
+  'a handler that blocks the event loop past its timeout is identified; other tasks lose no attempt, and the worker exits',
+  async (t) => {
+    const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+    const file = join(temporary(t), 'end');
+    const running = (id: string) =>
+      waitFor(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
+    await client.submit({
+      id: 'beside',
+      run: { type: 'handler', name: 'untilThere', input: { file } },
+      maxAttempts: 2,
+    });
+    await running('beside');
+    const run = { type: 'handler', name: 'compute', input: { file: `${file}-never` } } as const;
+    await client.submit({ id: 'holds', run, maxAttempts: 1, timeout: 500, stopTimeout: 100 });
+    const task = await waitFor('the handler to fail', async () =>
+      [await client.getTask('holds')].find(({ state }) => state === 'failed'),
+    );
+    t.match(
+      task.result && formatErrorChain(task.result),
+      /blocked the worker's main loop for .*handlers\.js/s,
+    );
+    t.equal(task.attempts[0]?.outcome, 'timedOut');
+    t.match(await local.workers.get('w1')?.exited, { code: 1 });
+    writeFileSync(file, '');
+    local.startWorker('w2');
+    t.match(
+      await waitFor('the other task to end', async () =>
+        [await client.getTask('beside')].find(({ state }) => state === 'succeeded'),
+      ),
+      { attempt: 1 },
+    );
+  },
+);
+
+t.test(
+  'a task that kills its worker is identified; the other tasks lose two attempts and then run alone',
+  async (t) => {
+    const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+    const file = join(temporary(t), 'end');
+    const beside = ['a', 'b'];
+    await client.submitMany(
+      beside.map((id) => ({
+        id,
+        run: { type: 'handler', name: 'untilThere', input: { file } },
+        maxAttempts: 2,
+      })),
+    );
+    for (const id of beside)
+      await waitFor(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
+    await client.submit({
+      id: 'poison',
+      run: { type: 'handler', name: 'deadly' },
+      maxAttempts: 1000,
+      backoff: { delay: 0 },
+    });
+    for (const death of ['the first', 'the second', 'the third']) {
+      t.match(await local.workers.get('w1')?.exited, { signal: 'SIGKILL' }, death);
+      if (death === 'the second') writeFileSync(file, '');
+      local.startWorker('w1');
+    }
+    const poison = await waitFor('the poisonous task to be stopped', async () =>
+      [await client.getTask('poison')].find(({ state }) => state === 'failed'),
+    );
+    t.match(poison, { attempt: 3, result: { error: /^poisonous: / } });
+    for (const id of beside)
+      t.match(await client.waitFor(id, { timeout: 90_000 }), { state: 'succeeded', attempt: 3 });
+  },
+);
+
+t.test('with threads, a handler that computes forever affects no other task', async (t) => {
+  const { client, local } = await TestCluster.start(t, {
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--threads', '2'],
+  });
+  const file = join(temporary(t), 'end');
+  await client.submit({
+    id: 'beside',
+    run: { type: 'handler', name: 'untilThere', input: { file } },
+    maxAttempts: 1,
+  });
+  await waitFor('it to run', async () => (await client.getTask('beside')).state === 'running');
+  await client.submit({
+    id: 'holds',
+    run: { type: 'handler', name: 'compute', input: { file: `${file}-never` } },
+    maxAttempts: 1,
+    timeout: 500,
+    stopTimeout: 100,
+  });
+  const holds = await waitFor('the other one to be ended', async () =>
+    [await client.getTask('holds')].find(({ state }) => state === 'failed'),
+  );
+  t.match(holds, {
+    attempts: [{ outcome: 'timedOut' }],
+    result: { error: /its thread was ended/ },
+  });
+  t.equal((await client.nodes.get('w1')).capacity.slots, 2);
+  writeFileSync(file, '');
+  t.match(await client.waitFor('beside', { timeout: 90_000 }), {
+    state: 'succeeded',
+    attempt: 1,
+  });
+  t.equal(local.workers.get('w1')?.alive, true);
+});

@@ -1,0 +1,149 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t, { type Test } from '../../exact-tap.js';
+import { environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
+import { fetchWith } from '../http.js';
+
+t.setTimeout(0);
+
+interface Program {
+  readonly child: ChildProcess;
+  readonly ended: Promise<{ readonly code: number | null; readonly signal: NodeJS.Signals | null }>;
+  said(): string;
+}
+
+function start(t: Test, managers: readonly string[], state: string): Program {
+  const child = spawn(process.execPath, [join(import.meta.dirname, '../sdk-worker.js')], {
+    stdio: ['ignore', 'ignore', 'pipe'],
+    env: { ...process.env, ...environmentFor(managers), QUORATE_DATA_DIR: state },
+  });
+  let output = '';
+  child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+    output += text;
+  });
+  t.teardown(() => child.kill('SIGKILL'));
+  return {
+    child,
+    said: () => output,
+    ended: new Promise((resolve) =>
+      child.once('exit', (code, signal) => resolve({ code, signal })),
+    ),
+  };
+}
+
+t.test(
+  'copies of a worker get separate nodes; a restarted worker keeps its node; a stopped worker removes it',
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client, local } = cluster;
+    const state = temporary(t);
+    const ready = async (): Promise<string[]> =>
+      (await client.nodes.list())
+        .filter((node) => node.state === 'ready')
+        .map(({ id }) => id)
+        .sort();
+    const readyAre = (...ids: string[]): Promise<unknown> =>
+      waitFor(`the nodes ${ids.join(', ')}`, async () => (await ready()).join() === ids.join());
+
+    const first = start(t, local.addresses, state);
+    await readyAre('images-1');
+    const second = start(t, local.addresses, state);
+    await readyAre('images-1', 'images-1-2');
+    t.match(second.said(), /another worker named images-1 runs on this machine/);
+    const { session } = await client.nodes.get('images-1');
+
+    // Another machine: the name is the same, the state folder is not.
+    const elsewhere = start(t, local.addresses, temporary(t));
+    const third = await waitFor('a third node', async () =>
+      (await ready()).find((id) => /^images-1-[0-9a-f]{8}$/.test(id)),
+    );
+    t.equal(
+      (await client.nodes.get('images-1')).session,
+      session,
+      'the first worker was left alone',
+    );
+    elsewhere.child.kill('SIGKILL');
+
+    first.child.kill('SIGKILL');
+    await first.ended;
+    const again = start(t, local.addresses, state);
+    await waitFor(
+      'images-1 to come back',
+      async () => (await client.nodes.get('images-1')).session > session,
+    );
+
+    const file = join(temporary(t), 'end');
+    const ids: string[] = [];
+    // A worker without a task would stop at once.
+    await waitFor('a running task on both nodes', async () => {
+      const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
+      if (tasks.some(({ state }) => state !== 'running')) return false;
+      if (new Set(tasks.map(({ nodeId }) => nodeId)).size === 2) return true;
+      ids.push(
+        (
+          await client.submit({
+            run: { type: 'handler', name: 'untilThere', input: { file } },
+            maxAttempts: 1,
+          })
+        ).id,
+      );
+      return false;
+    });
+    for (const { child } of [again, second]) child.kill('SIGTERM');
+    await waitFor('both to stop accepting tasks', async () =>
+      (await Promise.all(['images-1', 'images-1-2'].map((id) => client.nodes.get(id)))).every(
+        (node) => node.capacity.slots === 0,
+      ),
+    );
+    writeFileSync(file, '');
+    for (const program of [again, second])
+      t.same(await program.ended, { code: null, signal: 'SIGTERM' }, program.said());
+    for (const id of ids)
+      t.match(
+        await client.getTask(id),
+        { state: 'succeeded', attempt: 1 },
+        `${id} was allowed to finish`,
+      );
+    t.same(
+      (await client.nodes.list()).map(({ id }) => id).filter((id) => id !== third),
+      [],
+      'a worker that stopped cleanly leaves no node behind',
+    );
+  },
+);
+
+t.test('a worker that finds no manager says so', async (t) => {
+  const program = start(t, ['http://127.0.0.1:1'], temporary(t));
+  await waitFor(
+    'a message on stderr',
+    () => /ECONNREFUSED.*no leader/.test(program.said()),
+    program.said,
+  );
+  program.child.kill('SIGTERM');
+  t.same(await program.ended, { code: null, signal: 'SIGTERM' });
+});
+
+t.test(
+  'a worker whose node is taken over reports it, and its program exits with an error code',
+  async (t) => {
+    const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
+    const program = start(t, local.addresses, temporary(t));
+    await waitFor('its node', async () => (await client.nodes.list()).length === 1, program.said);
+    // Register without an identity, as a worker in another language would.
+    const body = JSON.stringify({
+      id: 'images-1',
+      capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
+      incarnation: 'another',
+      held: [],
+    });
+    const response = await fetchWith(local.credentials, `${local.addresses[0]}/v1/nodes`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body,
+    });
+    t.equal(response.status, 200);
+    t.same(await program.ended, { code: 1, signal: null });
+    t.match(program.said(), /node images-1 was taken over by another worker/);
+  },
+);

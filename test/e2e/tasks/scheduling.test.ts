@@ -1,0 +1,68 @@
+/** Reservations and parking at a real manager. */
+
+import { Worker } from '../../../src/worker/index.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { cli, environmentFor, TestCluster, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+
+t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 }, async (t) => {
+  const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
+  const managers = [...local.addresses];
+  const started: string[] = [];
+  const gates = new Map<string, (value: null) => void>();
+  const worker = new Worker({
+    nodeId: 'n',
+    managers,
+    capacity: { cpuMillis: 0, memoryMiB: 8000, slots: 4 },
+    devices: { gpu: [`test-${process.pid}`] },
+    dataDir: null,
+    token: environmentFor(managers)['QUORATE_TOKEN'] as string,
+    handlers: {
+      hold: (_, { taskId }) => new Promise((resolve) => gates.set(taskId, resolve)),
+      note: async (_, { taskId }) => started.push(taskId),
+    },
+  });
+  const task = (name: string, id: string) => ({ id, run: { type: 'handler', name } as const });
+  const finish = async (id: string): Promise<void> => {
+    await waitFor(`${id} to run`, () => gates.has(id));
+    gates.get(id)?.(null);
+    await client.waitFor(id);
+  };
+  await worker.start();
+  try {
+    await client.submitMany([...'abcd'].map((id) => task('hold', id)));
+    await waitFor('all slots to be busy', () => gates.size === 4);
+    await client.submit({ ...task('note', 'large'), priority: 1000, resources: { slots: 4 } });
+    await client.submitMany(
+      Array.from({ length: 160 }, (_, i) => ({ ...task('note', `s${i}`), priority: -1000 })),
+    );
+    for (const id of 'abc') await finish(id);
+    t.match(await client.getTask('s0'), { state: 'pending', pendingReason: 'capacity' });
+    const { stdout } = await cli(t, ['explain', 'large'], { managers });
+    t.match(stdout, /pending \(capacity\).*number 1 .*160 more pending.*n is reserved for it/s);
+    t.notMatch(stdout, containing('--priority'));
+    await finish('d');
+    await waitFor('all tasks to start', () => started.length === 161);
+    t.equal(started[0], 'large');
+
+    // More different requests than one pass reads.
+    await client.submitMany(
+      Array.from({ length: 2500 }, (_, i) => ({
+        ...task('hold', `gpu${i}`),
+        devices: { gpu: 1 },
+        resources: { memoryMiB: 2500 - i },
+      })),
+    );
+    await client.submit(task('note', 'mail'));
+    t.match(await client.waitFor('mail'), { state: 'succeeded', pendingReason: null });
+    await finish('gpu0');
+    await waitFor('the oldest parked task to start', () => gates.has('gpu1'));
+    t.match(await client.explain('gpu9'), { position: 8, recentWaits: { count: 6 } });
+  } finally {
+    await client.cluster.pause();
+    for (const open of gates.values()) open(null);
+    await worker.close();
+  }
+});

@@ -1,0 +1,46 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from './package-root.js';
+
+/** The releases of Node.js that the package supports. The README names the same. */
+export const NODES = [20, 22, 24, 26] as const;
+
+/**
+ * The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if
+ * npm cannot fetch it.
+ */
+export function fetchNode(release: number, platform = process.platform): string | null {
+  const isWindows = platform === 'win32';
+  const name = `node-${isWindows ? 'win' : platform}-${process.arch}`;
+  const project = join(packageRoot(), '.out', `node-${isWindows ? 'win-' : ''}${release}`);
+  const bin = join(project, 'node_modules', name, 'bin');
+  if (existsSync(join(bin, isWindows ? 'node.exe' : 'node'))) return bin;
+  mkdirSync(project, { recursive: true });
+  writeFileSync(join(project, 'package.json'), '{"private": true}\n');
+  const { status } = spawnSync(
+    'npm',
+    [
+      'install',
+      '--no-audit',
+      '--no-fund',
+      '--fetch-retries=1',
+      '--loglevel=error',
+      // npm otherwise refuses a package for another system.
+      ...(platform === process.platform ? [] : ['--force']),
+      `${name}@${release}`,
+    ],
+    {
+      cwd: project,
+      stdio: ['ignore', 'ignore', 'inherit'],
+    },
+  );
+  return status === 0 ? bin : null;
+}
+
+/** Prints that folder, for `make test-node`. */
+if (process.argv[1] === import.meta.filename) {
+  const bin = fetchNode(Number(process.argv[2]));
+  if (bin === null) process.exitCode = 1;
+  else process.stdout.write(`${bin}\n`);
+}

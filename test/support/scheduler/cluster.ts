@@ -1,0 +1,126 @@
+/** The real `apply` and scheduler of a build, without log, disk or network. */
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import type { ClusterState } from '../../../src/cluster/state/state.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, revision, taskId } from '../../../src/model/ids.js';
+import type { NodeSpec, Task } from '../../../src/model/model.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import type { Placement } from '../../../src/scheduler/pass.js';
+import type { Scheduler } from '../../../src/scheduler/scheduler.js';
+
+export type Build = typeof import('../../../src/cluster/commands/apply.js') &
+  typeof import('../../../src/cluster/commands/spec.js') &
+  typeof import('../../../src/cluster/state/state.js') &
+  typeof import('../../../src/cluster/state/usage.js') &
+  typeof import('../../../src/cluster/queries/trouble.js') &
+  typeof import('../../../src/scheduler/timers.js') &
+  typeof import('../../../src/model/model.js') & {
+    /** Older builds have `plan` instead. */
+    readonly Scheduler?: typeof Scheduler;
+    plan(state: ClusterState, maxPairs: number): Placement[];
+  };
+
+export async function loadBuild(root: string): Promise<Build> {
+  const files = [
+    'cluster/commands/apply',
+    'cluster/commands/spec',
+    'cluster/state/state',
+    'cluster/state/usage',
+    'cluster/queries/trouble',
+    'scheduler/timers',
+    'model/model',
+    'scheduler/scheduler',
+    'scheduler/plan',
+  ].map((name) => join(root, 'dist/src', `${name}.js`));
+  return Object.assign({}, ...(await Promise.all(files.filter(existsSync).map((f) => import(f)))));
+}
+
+export type Request = Partial<SpecRequest>;
+const MAX_PAIRS = 2048;
+
+export class ReplayCluster {
+  readonly state: ClusterState;
+  readonly scheduler: Scheduler | undefined;
+  nowMs = 1;
+  readonly #build: Build;
+  readonly #defaults: Request;
+
+  constructor(build: Build, defaults: Request = {}) {
+    this.#build = build;
+    this.#defaults = defaults;
+    this.state = build.createState();
+    // A build applies the newest rules that it knows.
+    this.state.version = { ...this.state.version, number: getNewestVersion(VERSIONS) };
+    this.scheduler = build.Scheduler && new build.Scheduler(this.state).attach();
+  }
+
+  apply(command: Command) {
+    const batch = { at: this.nowMs, commands: [command] };
+    const index = revision(this.state.revision + 1);
+    return this.#build.applyBatch(this.state, batch, index, () => undefined).outcomes[0];
+  }
+
+  register(id: string, spec: Partial<NodeSpec>): void {
+    const node = { ...this.#build.NODE_SPEC, ...spec };
+    this.apply({ type: 'registerNode', nodeId: nodeId(id), incarnation: 'a', held: [], ...node });
+  }
+
+  submit(id: string, request: Request = {}): void {
+    const run = { type: 'handler', name: 'work' } as const;
+    const task = this.#build.specFromRequest({ run, ...this.#defaults, ...request }, taskId(id));
+    const outcome = this.apply({ type: 'submit', task });
+    if (outcome?.code !== 'submitted') throw new Error(`submit ${id}: ${outcome?.code}`);
+  }
+
+  cancel(id: string): void {
+    this.apply({ type: 'cancel', taskId: taskId(id), reason: '' });
+  }
+
+  finish(id: string, state: 'succeeded' | 'released' = 'succeeded'): void {
+    const task = this.state.tasks.get(taskId(id));
+    // In the baseline, the status is part of the task itself.
+    const status = task?.status ?? (task as Task['status'] | undefined);
+    const node = status?.nodeId ? this.state.nodes.get(status.nodeId) : undefined;
+    if (status === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
+    const result = this.#build.NO_RESULT;
+    const item = { taskId: taskId(id), epoch: status.epoch, state, result } as const;
+    this.apply({ type: 'report', nodeId: node.id, session: node.session, items: [item] });
+  }
+
+  /** Makes one plan and applies it. */
+  pass(): Placement[] {
+    const pairs = this.scheduler?.plan(MAX_PAIRS) ?? this.#build.plan(this.state, MAX_PAIRS);
+    if (pairs.length === 0) return pairs;
+    const outcome = this.apply({ type: 'assign', pairs });
+    if (outcome?.code !== 'assigned' || outcome.epochs.some((epoch) => epoch === 0))
+      throw new Error('assign rejected a part of the plan');
+    return pairs;
+  }
+
+  /** Tells the jobs to stop whose room urgent work needs, and returns them. Older builds stop none. */
+  preempt(): string[] {
+    const preemptions = this.scheduler?.preemptions;
+    const stopped = (preemptions?.plan(this.nowMs) ?? []).flatMap((command) => {
+      if (this.apply(command)?.code !== 'ok') throw new Error('a preemption was rejected');
+      return command.victims.map((victim) => victim.taskId);
+    });
+    return preemptions?.hasMore ? [...stopped, ...this.preempt()] : stopped;
+  }
+
+  /** Places everything that can start. */
+  place(): Placement[] {
+    const all: Placement[] = [];
+    for (;;) {
+      const pairs = this.pass();
+      all.push(...pairs);
+      if (!(this.scheduler?.hasMore ?? pairs.length === MAX_PAIRS)) return all;
+    }
+  }
+}
+
+export const gpuNode = (gpus: number, cores = 128, memoryGiB = 768): Partial<NodeSpec> => ({
+  capacity: { cpuMillis: cores * 1000, memoryMiB: memoryGiB * 1024, slots: 1000 },
+  devices: gpus === 0 ? {} : { gpu: Array.from({ length: gpus }, (_, i) => String(i)) },
+});

@@ -1,0 +1,93 @@
+/** One attempt with lost ones, and the keys of deleted tasks, before and after cluster version 2. */
+
+import { defineHandlers } from '../../../../src/index.js';
+import { taskId } from '../../../../src/model/ids.js';
+import { FIRST_VERSION } from '../../../../src/model/versions.js';
+import { createTestCluster } from '../../../../src/testing/index.js';
+import t from '../../../exact-tap.js';
+import { NEWEST_VERSION } from '../../cluster/helpers.js';
+import { ServiceCluster } from '../../services/helpers.js';
+
+const run = { type: 'handler', name: 'work' };
+const BOTH = { maxAttempts: 1, maxLostAttempts: 3 };
+
+t.test('only a new task that gives both options runs again after a loss', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  const submit = (id: string, options: object) =>
+    c.call('submitTask', { body: { id, run, ...options } });
+  const schedule = (id: string) =>
+    c.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
+  await c.setVersion(FIRST_VERSION);
+  await submit('stored', BOTH);
+  await schedule('stored-schedule');
+  await c.setVersion(NEWEST_VERSION);
+  t.match(await submit('stored', BOTH), { existing: true });
+  // As a program does at each start.
+  await schedule('stored-schedule');
+  await schedule('schedule');
+  for (const id of ['stored-schedule', 'schedule'])
+    await c.call('triggerSchedule', { params: { id }, body: {} });
+  await submit('both', BOTH);
+  await submit('default', { ...BOTH, maxLostAttempts: 10 });
+  await submit('none', { ...BOTH, maxLostAttempts: 0 });
+  await submit('array', { ...BOTH, array: { inputs: [1] } });
+  await c.elapse(200);
+  t.equal(c.workers.get('w1')?.attempts.size, 7);
+  c.kill('w1');
+  await c.elapse(15_000);
+  const left = [...c.state.tasks.values()].filter(({ status }) => status.lostAttempts === 1);
+  t.same(
+    left.map(({ id, own, options }) => own.links?.parent ?? (options.scheduleId || id)).sort(),
+    ['array', 'both', 'default', 'schedule'],
+  );
+  t.equal(c.state.counts.failed, 3);
+});
+
+t.test('after a loss, neither such a task nor its step is retried after an error', async (t) => {
+  let tries = 0;
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  const handlers = defineHandlers({
+    async pay(_: null, { step, attempt }) {
+      if (attempt === 1) return cluster.sleep('10s');
+      await step('charge', () => {
+        throw new Error(`declined ${++tries}`);
+      });
+    },
+  });
+  await cluster.startWorker({ handlers });
+  const { id } = await cluster.client.submit('pay', null, BOTH);
+  await cluster.advance('1s');
+  await cluster.loseWorker();
+  await cluster.advance('1m');
+  t.same([(await cluster.client.getTask(id)).state, tries], ['failed', 1]);
+});
+
+t.test('deleting a cancelled task frees its unique key, and no key of another task', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const submit = async (id: string, key: string, options = {}) => {
+    const unique = { key, ttl: '10s', onConflict: 'ignore' };
+    return (await c.call('submitTask', { body: { id, run, unique, ...options } })).id;
+  };
+  const leaveCancelled = async (id: string, key: string, options = {}) => {
+    await submit(id, key, options);
+    await c.call('cancelTask', { params: { id }, body: {} });
+    await c.sim.until(() => !c.state.tasks.has(taskId(id)), 'it has ended');
+  };
+  const remove = (id: string) => c.call('deleteTask', { params: { id } });
+  for (const [key, version, options, holder] of [
+    ['a', FIRST_VERSION, {}, 'a1'],
+    ['b', NEWEST_VERSION, {}, 'b2'],
+    ['c', NEWEST_VERSION, { array: { inputs: [1] } }, 'c2'],
+  ] as const) {
+    await c.setVersion(version);
+    await leaveCancelled(`${key}1`, key, options);
+    await remove(`${key}1`);
+    t.equal(await submit(`${key}2`, key, options), holder);
+  }
+  await leaveCancelled('d1', 'd');
+  await c.elapse(11_000);
+  await leaveCancelled('d2', 'd');
+  await remove('d1');
+  t.equal(await submit('d3', 'd'), 'd2');
+});

@@ -1,0 +1,322 @@
+/**
+ * How managers serve the log of a task: from workers (here over in-memory lines), and from the
+ * state.
+ */
+
+import type {
+  LogOffset,
+  LogPage,
+  LogRequest,
+  LogResponse,
+} from '../../../../src/protocol/schemas/logs.js';
+import type { Socket } from '../../../../src/protocol/worker-messages.js';
+import t from '../../../exact-tap.js';
+import { running, VirtualCluster, type VirtualManager } from '../helpers.js';
+
+/** A fake worker with the output of its attempts, by epoch. `null` marks the end of an attempt. */
+class FakeWorker {
+  readonly written = new Map<number, string>();
+  readonly ended = new Set<number>();
+  readonly asked: LogRequest[] = [];
+
+  /** Opens its line to this manager. */
+  connect(manager: VirtualManager, node = 'n1'): void {
+    const socket: Socket = {
+      send: (text) => {
+        const { requestId, log } = JSON.parse(text) as { requestId: number; log: LogRequest };
+        this.asked.push(log);
+        const response = this.#answer(log);
+        // Without new output, it responds at the timeout.
+        const waitMs =
+          response !== null && response.to === response.from && !response.finished ? log.waitMs : 0;
+        manager.process.at(waitMs + 0.5, 'told', () =>
+          manager.questions.onResponse(socket, requestId, this.#answer(log)),
+        );
+      },
+      close() {},
+    };
+    manager.questions.opened(node, socket);
+  }
+
+  #answer({ epoch, from }: LogRequest): LogResponse {
+    const text = this.written.get(epoch);
+    if (text === undefined) return null;
+    return {
+      from,
+      to: text.length,
+      output: text.slice(from),
+      outputSegments: [],
+      outputBase64: null,
+      finished: this.ended.has(epoch),
+    };
+  }
+}
+
+const log = (
+  sim: VirtualCluster,
+  manager: VirtualManager,
+  id: string,
+  query: Partial<LogOffset> & { since?: number; wait?: number; consistency?: 'stale' } = {},
+): Promise<LogPage> => sim.wait(sim.call(manager, 'getLog', { params: { id }, query }));
+const program = { run: { type: 'exec' as const, argv: ['make'] } };
+const ended = (taskId: string, epoch: number, state: string, result: object): unknown => ({
+  taskId,
+  epoch,
+  state,
+  result,
+});
+
+async function started(sim: VirtualCluster, id: string, more: object = {}) {
+  const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+  await sim.wait(sim.submit(sim.leader, { id, ...program, ...more }));
+  return { session, begin: () => begin(sim, id, session) };
+}
+/** Waits until the task is assigned, reports it as running, and returns its epoch. */
+async function begin(sim: VirtualCluster, id: string, session: number): Promise<number> {
+  const task = async () => sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
+  let { state, epoch } = await task();
+  while (state !== 'assigned') {
+    await sim.elapse(10);
+    ({ state, epoch } = await task());
+  }
+  await sim.wait(sim.report(sim.leader, 'n1', session, [running(id, epoch)]));
+  return epoch;
+}
+
+t.test(
+  'any manager serves the log of a running task, even if only one has a line or there is no leader',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const worker = new FakeWorker();
+    const [near, far] = sim.followers as [VirtualManager, VirtualManager];
+    worker.connect(near);
+    await sim.wait(sim.submit(sim.leader, { id: 'a', ...program }));
+    t.match(await log(sim, far, 'a', { from: -10 }), { output: '', next: { epoch: 0, from: 0 } });
+    const empty = { attempt: 0, epoch: 0, nodeId: null, output: '', next: { epoch: 0, from: 0 } };
+    t.match(await log(sim, far, 'a'), { state: 'pending', ...empty });
+    const waiting = sim.call(far, 'getLog', {
+      params: { id: 'a' },
+      query: { epoch: 0, wait: 20_000 },
+    });
+    const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+    worker.written.set(1, 'one');
+    const epoch = await begin(sim, 'a', session);
+    const first = {
+      state: 'running',
+      attempt: 1,
+      epoch,
+      nodeId: 'n1',
+      from: 0,
+      output: 'one',
+      missing: null,
+      next: { epoch, from: 3 },
+    };
+    t.match(await sim.wait(waiting, 5000), first, 'it waits for the attempt');
+    for (const manager of sim.managers) t.match(await log(sim, manager, 'a'), first);
+    t.match(
+      await log(sim, near, 'a', { epoch, from: 3, wait: 500 }),
+      { output: '', next: { epoch, from: 3 } },
+      'nothing new',
+    );
+
+    sim.crash(sim.leader);
+    worker.written.set(1, 'one, two');
+    t.match(await log(sim, far, 'a', { epoch, from: 3, consistency: 'stale' }), {
+      from: 3,
+      output: ', two',
+      next: { epoch, from: 8 },
+    });
+  },
+);
+
+t.test(
+  'a log continues from one attempt to the next, and ends with the output stored in the state',
+  async (t) => {
+    const sim = await VirtualCluster.open();
+    const { leader } = sim;
+    const worker = new FakeWorker();
+    worker.connect(leader);
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 3, backoff: { delay: 0 } });
+    const first = await begin();
+    worker.written.set(first, 'first');
+    worker.ended.add(first);
+    // The worker knows that the attempt has ended before the cluster does.
+    const page = await log(sim, leader, 'a', { epoch: 0 });
+    t.match(page, { attempt: 1, output: 'first', next: { epoch: first + 1, from: 0 } });
+    const waiting = sim.call(leader, 'getLog', {
+      params: { id: 'a' },
+      query: { ...page.next, wait: 20_000 },
+    });
+    await sim.wait(
+      sim.report(leader, 'n1', session, [
+        ended('a', first, 'failed', { exitCode: 1, output: 'first' }),
+      ]),
+    );
+    const second = await begin();
+    worker.written.set(second, 'second');
+    t.match(await sim.wait(waiting, 5000), {
+      attempt: 2,
+      epoch: second,
+      from: 0,
+      output: 'second',
+    });
+
+    // The third attempt wrote more output than was kept.
+    await sim.wait(
+      sim.report(leader, 'n1', session, [ended('a', second, 'failed', { exitCode: 1 })]),
+    );
+    worker.written.delete(second);
+    const third = await begin();
+    const result = {
+      exitCode: 0,
+      output: 'out err',
+      outputSegments: [4, 3],
+      outputOffset: 100,
+      outputTruncated: true,
+    };
+    await sim.wait(sim.report(leader, 'n1', session, [ended('a', third, 'succeeded', result)]));
+    t.match(await log(sim, leader, 'a'), {
+      state: 'succeeded',
+      epoch: third,
+      from: 100,
+      output: 'out err',
+      outputSegments: [4, 3],
+      next: null,
+    });
+    t.match(await log(sim, leader, 'a', { epoch: third, from: 102 }), {
+      from: 102,
+      output: 't err',
+      outputSegments: [2, 3],
+      next: null,
+    });
+    t.match(await log(sim, leader, 'a', { from: -3 }), {
+      from: 104,
+      output: 'err',
+      outputSegments: [0, 3],
+      next: null,
+    });
+    t.match(await log(sim, leader, 'a', { from: -1000 }), {
+      from: 100,
+      output: 'out err',
+      next: null,
+    });
+    t.match(await log(sim, leader, 'a', { epoch: third, from: 107 }), {
+      from: 107,
+      output: '',
+      next: null,
+    });
+    t.match(await log(sim, leader, 'a', { epoch: second }), {
+      attempt: 2,
+      output: '',
+      missing: 'node n1 has no output of attempt 2 any more',
+      next: { epoch: third, from: 0 },
+    });
+    t.match(await log(sim, leader, 'a', { epoch: third + 1 }), {
+      state: 'succeeded',
+      output: '',
+      next: null,
+    });
+    worker.written.set(third, 'x'.repeat(50));
+    t.match(
+      await log(sim, leader, 'a', { epoch: third, from: 20 }),
+      { from: 20, output: 'x'.repeat(30), next: { epoch: third, from: 50 } },
+      'the node has more',
+    );
+    t.match(
+      await log(sim, leader, 'a', { epoch: third, from: 50 }),
+      { from: 100, output: 'out err', next: null },
+      'the output in between is lost',
+    );
+  },
+);
+
+t.test(
+  'a manager that does not know the latest attempt yet does not report the log as complete',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
+    const first = await begin();
+    await sim.wait(
+      sim.report(sim.leader, 'n1', session, [
+        ended('a', first, 'failed', { exitCode: 1, output: 'no' }),
+      ]),
+    );
+    const [behind] = sim.followers as [VirtualManager];
+    await sim.elapse(500);
+    t.match(await log(sim, behind, 'a', { consistency: 'stale' }), { state: 'failed', next: null });
+    for (const { id } of sim.managers)
+      if (id !== behind.id) sim.network.cutBoth(`m${behind.id}`, `m${id}`);
+    await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'a' } }));
+    const second = await begin();
+    const place = { epoch: second, from: 3, consistency: 'stale' as const };
+    t.equal(
+      await sim.codeOf(sim.call(behind, 'getLog', { params: { id: 'a' }, query: place })),
+      'noLeader',
+    );
+  },
+);
+
+t.test(
+  'log reads handle an unreachable worker, and one that sends an invalid answer',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const { leader } = sim;
+    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
+    const epoch = await begin();
+    const missing = 'node n1 does not respond: the output of attempt 1 is not available now';
+    t.match(
+      await log(sim, leader, 'a', { wait: 20_000 }),
+      { output: '', missing, next: { epoch, from: 0 } },
+      'reported without waiting',
+    );
+    const socket: Socket = {
+      send: (text) =>
+        leader.questions.onResponse(socket, (JSON.parse(text) as { requestId: number }).requestId, {
+          from: 'far',
+        }),
+      close() {},
+    };
+    leader.questions.opened('n1', socket);
+    t.match(await log(sim, leader, 'a'), { missing });
+    leader.questions.closed('n1', socket);
+    await sim.wait(
+      sim.report(leader, 'n1', session, [
+        ended('a', epoch, 'failed', { exitCode: 1, output: 'its last words' }),
+      ]),
+    );
+    t.match(await log(sim, leader, 'a'), {
+      state: 'failed',
+      output: 'its last words',
+      missing: null,
+      next: null,
+    });
+    t.equal(
+      await sim.codeOf(sim.call(leader, 'getLog', { params: { id: 'nobody' } })),
+      'taskNotFound',
+    );
+  },
+);
+
+for (const version of [3, 4])
+  t.test(`the times of the stored output at cluster version ${version}`, async (t) => {
+    const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+    const { leader } = sim;
+    const { state } = leader.replica;
+    state.version = { ...state.version, number: version };
+    const { session, begin } = await started(sim, 'a');
+    const result = { exitCode: 0, output: 'one\ntwo\n', outputOffset: 100 };
+    const outputTimes = [0, 5000, 4, 20];
+    const item = ended('a', await begin(), 'succeeded', { ...result, outputTimes });
+    await sim.wait(sim.report(leader, 'n1', session, [item]));
+    const { result: stored } = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
+    t.same(stored?.outputTimes, version === 4 ? outputTimes : undefined);
+    const page = await log(sim, leader, 'a', { since: 5001 });
+    if (version === 3) t.match(page, { from: 100, output: 'one\ntwo\n' }, 'nothing is left out');
+    else {
+      t.match(page, { from: 104, sinceOffset: 104, output: 'two\n', outputTimes: [0, 5020] });
+      t.equal(page.missing, null, 'the node is not needed');
+      const all = await log(sim, leader, 'a', { since: 5000 });
+      t.same([all.from, all.sinceOffset], [100, undefined], 'lost lines may have been new enough');
+    }
+    t.match(await log(sim, leader, 'a', { since: 2 ** 44 }), { output: '', next: null });
+  });

@@ -1,0 +1,175 @@
+/** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
+
+import { listTrouble } from '../../../../src/cluster/queries/trouble.js';
+import {
+  formatNodePosition,
+  selectNodes,
+} from '../../../../src/manager/api/handlers/list-nodes.js';
+import { computeScheduleAlerts } from '../../../../src/manager/api/handlers/overview/schedule-alerts.js';
+import { NodeFailures } from '../../../../src/manager/leadership/node-failures.js';
+import { nodeId, type TaskId } from '../../../../src/model/ids.js';
+import { NODE_ORDERS } from '../../../../src/model/node-order.js';
+import { createTestCluster } from '../../../../src/testing/index.js';
+import t from '../../../exact-tap.js';
+import { Cluster } from '../../cluster/helpers.js';
+
+t.test('a broken node has its failures and an alert, though no task has failed', async (t) => {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const other = () => Promise.reject(new Error('other'));
+  for (const [name, zone] of Object.entries({ a: 'east', b: 'West', c: 'east' })) {
+    const resize = async () => {
+      if (name === 'b') throw new Error('write failed', { cause: new Error('ENOSPC') });
+      await cluster.sleep('1s');
+    };
+    await cluster.startWorker({ nodeId: name, labels: { zone }, handlers: { resize, other } });
+  }
+  for (let round = 0; round < 6; round++) {
+    await Promise.all(Array.from({ length: 9 }, () => client.submit('resize', null)));
+    await cluster.advance('5s');
+  }
+  await cluster.advance('10s');
+  t.same(await client.listTasks({ state: 'failed' }), []);
+
+  const broken = await client.nodes.get('b');
+  t.match(broken, { degraded: ['handler resize'], failureRates: [{ work: 'handler resize' }] });
+  t.ok((broken.recentFailures ?? 0) >= 3);
+  t.equal(broken.lastFailures?.length, Math.min(10, broken.recentFailures ?? 0));
+  t.equal(broken.lastFailures?.[0]?.error, 'Error: write failed, caused by Error: ENOSPC');
+  t.ok(Math.abs((broken.lastFailures?.[0]?.at ?? 0) - Number(cluster.now())) < 60_000, 'a date');
+  const { alerts, nodes } = await client.cluster.getOverview();
+  t.same(nodes.degraded, ['b']);
+  t.same(
+    alerts.map(({ level, about }) => [level, about]),
+    [['bad', 'nodes/b']],
+  );
+
+  const list = async (filter: Parameters<typeof client.nodes.list>[0]) =>
+    (await client.nodes.list(filter)).map(({ id }) => id).join('');
+  await client.nodes.drain('c');
+  t.equal(await list({ order: '-state' }), 'bca');
+  t.equal(await list({ order: 'failures' }), 'acb');
+  t.equal(await list({ order: '-id' }), 'cba');
+  t.equal(await list({ text: 'degraded' }), 'b');
+  t.equal(await list({ text: 'ZONE=west' }), 'b');
+  t.equal(await list({ text: 'east draining' }), 'c');
+  await t.rejects(list({ order: 'size' as never }), { code: 'invalidRequest' });
+
+  const constraints = [{ label: 'zone', operator: 'in' as const, values: ['West'] }];
+  await client.run('other', null, { maxAttempts: 1, constraints }).catch(() => {});
+  await cluster.advance('16m');
+  t.match(await client.nodes.get('b'), {
+    recentFailures: 0,
+    lastFailures: { 0: { error: 'Error: other' } },
+    failureRates: [{ lastError: /ENOSPC/ }],
+  });
+});
+
+t.test('in every order, the pages of a list have each node once', async (t) => {
+  const c = new Cluster();
+  for (let at = 0; at < 7; at++) c.register(`n:${at}`);
+  const select = (order: (typeof NODE_ORDERS)[number], after: string | null) =>
+    selectNodes(c.state.nodes.values(), { order, after }, ({ id }) => Number(id.at(-1)) % 3);
+  for (const order of NODE_ORDERS) {
+    const seen: string[] = [];
+    for (let { rows } = select(order, null); rows[0] !== undefined && seen.length < 10; ) {
+      seen.push(rows[0].id);
+      ({ rows } = select(order, formatNodePosition(rows[0])));
+    }
+    t.same(
+      seen,
+      select(order, null).rows.map(({ id }) => id),
+      order,
+    );
+  }
+  t.match(select('id', 'n0:n:5'), { total: 7, rows: [{ id: 'n:6' }] });
+  t.throws(() => select('id', 'nx:a'), { code: 'invalidRequest' });
+});
+
+t.test('the failures of a node are counted for 15 minutes, and ten are kept', async (t) => {
+  const failures = new NodeFailures();
+  const c = new Cluster();
+  c.register('n');
+  const { nodes } = c.state;
+  const node = nodeId('n');
+  for (let minute = 0; minute < 40; minute++)
+    for (const taskId of [`a${minute}`, `b${minute}`] as TaskId[])
+      failures.add(
+        {
+          type: 'attemptFailed',
+          nodeId: node,
+          taskId,
+          queue: 'q',
+          work: '',
+          outcome: 'lost',
+          reason: null,
+        },
+        { nodes, nowMs: minute * 60_000 },
+      );
+  t.same(
+    [39, 53, 54].map((minute) => failures.count(node, minute * 60_000)),
+    [30, 2, 0],
+  );
+  t.match(failures.last(node), { length: 10, 0: { taskId: 'b39' } });
+  failures.remove(node);
+  t.same(failures.last(node), []);
+});
+
+t.test('failing schedules are listed and named until they succeed', async (t) => {
+  let isBroken = true;
+  const sync = () => {
+    if (isBroken) throw new Error('refused');
+  };
+  const cluster = await createTestCluster({ handlers: { sync, ping: () => {} } });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const add = (id: string, name: 'sync' | 'ping') =>
+    client.schedule(id, name, undefined, { every: '10s', maxAttempts: 1 });
+  const alerts = async () =>
+    (await client.cluster.getOverview()).alerts.filter(({ about }) =>
+      about?.startsWith('schedules'),
+    );
+  await add('crm:eu', 'sync');
+  await add('well', 'ping');
+  await cluster.advance('25s');
+  t.same(await alerts(), [
+    {
+      code: 'scheduleFailing',
+      subject: 'crm:eu',
+      level: 'bad',
+      text: 'Schedule crm:eu is failing: its last 2 runs failed.',
+      about: 'schedules/crm%3Aeu',
+    },
+  ]);
+  t.same(
+    (await client.schedules.list({ failing: true })).map(({ id }) => id),
+    ['crm:eu'],
+  );
+  for (const id of ['a', 'b', 'c']) await add(id, 'sync');
+  await cluster.advance('15s');
+  t.match(await alerts(), [{ text: '4 schedules are failing.', about: 'schedules?failing=true' }]);
+  isBroken = false;
+  await cluster.advance('15s');
+  t.same(await alerts(), []);
+});
+
+t.test('a token that is limited to queues gets no alert about others', async (t) => {
+  const c = new Cluster();
+  c.register('n');
+  c.submit('a', { queue: 'mail' });
+  c.place();
+  const [node] = c.state.nodes.values();
+  for (const task of node?.assigned.values() ?? []) Object.assign(task.status, { stuckAt: 1 });
+  if (node !== undefined) node.failureRates = [{ work: 'handler x', isDegraded: true } as never];
+  const task = { options: { queue: 'images' }, run: { type: 'handler', name: 'x' } };
+  c.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
+  const pages = (scope?: string[]) =>
+    [...listTrouble(c.state, scope), ...computeScheduleAlerts(c.state, scope)].map(
+      ({ about }) => about,
+    );
+  t.same(pages(), ['nodes/n', 'tasks/a', 'schedules/s']);
+  t.same(pages(['mail']), ['tasks/a']);
+  t.same(pages(['images']), ['schedules/s']);
+  t.same(listTrouble(c.state, ['images']), []);
+});

@@ -1,0 +1,110 @@
+import { connect } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
+import { createHttpTransport } from '../../../../src/client/http-call.js';
+import type { CallContext } from '../../../../src/manager/api/api.js';
+import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
+import { QuorateError } from '../../../../src/protocol/errors.js';
+import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
+import t from '../../../exact-tap.js';
+import { heartbeat, isProblem, pushed, sendRequest, serve } from '../http-helpers.js';
+import { until } from '../process-helpers.js';
+
+t.setTimeout(300_000);
+
+t.test(
+  'assignment streams are sent line by line, can be ended by either side, and are limited',
+  async (t) => {
+    const streams: (ReturnType<typeof pushed> & { context: CallContext })[] = [];
+    const { server, base } = await serve(
+      {
+        watchAssignments: async ({ params }, context) => {
+          if (params.id === 'gone') throw new QuorateError('nodeNotFound', 'there is no node gone');
+          const stream = { ...pushed(), context };
+          streams.push(stream);
+          context.signal.addEventListener('abort', () => stream.push(null));
+          return stream.lines;
+        },
+      },
+      { limits: { ...DEFAULT_LIMITS, maxWorkers: 2 } },
+    );
+    isProblem(
+      t,
+      await sendRequest(base, 'GET', '/v1/nodes/gone/assignments?session=1'),
+      'nodeNotFound',
+      /gone/,
+    );
+
+    const call = createHttpTransport();
+    const open = async (): Promise<{
+      lines: AsyncIterator<AssignmentUpdate>;
+      leave: AbortController;
+    }> => {
+      const leave = new AbortController();
+      const result = await call.watch(
+        base,
+        { params: { id: 'n' }, query: { session: 1 }, body: null },
+        { silenceMs: 60_000, signal: leave.signal },
+      );
+      if (result.kind !== 'ok') throw new Error(JSON.stringify(result));
+      return { lines: result.lines[Symbol.asyncIterator](), leave };
+    };
+    const a = await open();
+    streams[0]?.push(heartbeat(1));
+    t.same((await a.lines.next()).value, heartbeat(1), 'a line is sent without delay');
+    const b = await open();
+    t.equal(server.stats.watchers, 2);
+    isProblem(
+      t,
+      await sendRequest(base, 'GET', '/v1/nodes/n/assignments?session=1'),
+      'overloaded',
+      /2 workers are connected/,
+    );
+
+    a.leave.abort();
+    await until(
+      () => streams[0]?.context.signal.aborted === true && streams[0].returned(),
+      'the handler hears that the caller left',
+    );
+    await until(() => server.stats.watchers === 1, 'its place is free');
+    streams[1]?.push({ type: 'end', reason: 'leadershipMoved', leader: 'http://127.0.0.1:1' });
+    streams[1]?.push(null);
+    t.match((await b.lines.next()).value, { type: 'end', reason: 'leadershipMoved' });
+    t.equal((await b.lines.next()).done, true);
+    await until(() => server.stats.watchers === 0, 'none left');
+    await call.close();
+    await server.close();
+  },
+);
+
+t.test('a stalled watcher causes back pressure instead of buffering', async (t) => {
+  let produced = 0;
+  const { server, port } = await serve({
+    watchAssignments: async () =>
+      (async function* endless(): AsyncGenerator<AssignmentUpdate> {
+        for (;;) {
+          produced += 1;
+          yield {
+            type: 'set',
+            term: 1,
+            revision: produced,
+            assignments: [],
+            stop: [{ taskId: 'x'.repeat(10_000), epoch: 1, reason: 'cancelled' }],
+          };
+        }
+      })(),
+  });
+  const socket = connect(port, '127.0.0.1');
+  socket.write('GET /v1/nodes/n/assignments?session=1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
+  socket.pause();
+  let seen = -1;
+  await until(async () => {
+    const before = produced;
+    await delay(50);
+    seen = produced;
+    return produced > 0 && produced === before;
+  }, 'the producer is blocked');
+  t.ok(seen < 5000, `${seen} lines of 10 kB were produced for a stalled reader`);
+  socket.destroy();
+  await until(() => server.stats.watchers === 0, 'and ends when it leaves');
+  await server.close();
+});

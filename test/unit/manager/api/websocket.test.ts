@@ -1,0 +1,228 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { WebSocket } from 'ws';
+import type { ApiHandlers } from '../../../../src/manager/api/api.js';
+import { HostCheck } from '../../../../src/manager/api/http/host-check.js';
+import { WorkerGateway } from '../../../../src/manager/api/workers/gateway.js';
+import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
+import { acceptWorkerConnections } from '../../../../src/manager/api/workers/websocket.js';
+import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
+import { WorkQueue } from '../../../../src/manager/shared/work-queue.js';
+import { systemClock } from '../../../../src/shared/clock.js';
+import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
+import { createDialer } from '../../../../src/worker/connection/websocket.js';
+import { directoryOf, founded } from '../../../bootstrapped.js';
+import t, { type Test } from '../../../exact-tap.js';
+import { serve } from '../http-helpers.js';
+import { until } from '../process-helpers.js';
+
+async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {
+  const { server, port, logger } = await serve(overrides);
+  const work = new WorkQueue(systemClock);
+  const lines = new WorkerGateway({
+    work,
+    handlers: {
+      getRegistration: async () => ({ id: 'n' }),
+      ...overrides,
+    } as unknown as ApiHandlers,
+    checkCluster: () => {},
+    onLeaderChange: () => {},
+    leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
+    onWaiting: () => {},
+    onHeartbeats: () => {},
+    relay: async () => {
+      throw new Error('not here');
+    },
+    workerRequests: new WorkerRequests(systemClock),
+    limits: DEFAULT_LIMITS,
+    clock: systemClock,
+    logger,
+  });
+  acceptWorkerConnections(server.app.server, lines, {
+    hostCheck: new HostCheck(directoryOf(founded(1))),
+    authorizer: null,
+    work,
+    maxMessageBytes: 1 << 20,
+  });
+  t.teardown(async () => {
+    lines.close();
+    await server.close();
+  });
+  return { lines, port, server };
+}
+
+/** Sends raw bytes, and returns all that the manager answers until it closes the connection. */
+function raw(port: number, text: string): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const socket = connect(port, '127.0.0.1');
+    let response = '';
+    socket.on('data', (chunk) => {
+      response += chunk.toString();
+    });
+    socket.on('error', reject);
+    socket.on('close', () => resolve(response));
+    socket.write(text);
+  });
+}
+
+const upgrade = (port: number, first: string, ...headers: string[]): string =>
+  [first, `host: 127.0.0.1:${port}`, 'connection: upgrade', ...headers, '', ''].join('\r\n');
+const WEBSOCKET = [
+  'upgrade: websocket',
+  'sec-websocket-version: 13',
+  'sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==',
+];
+
+t.test('a line is a WebSocket on the API port, and carries calls', async (t) => {
+  const { port, lines } = await setUp(t);
+  const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
+  // The line also announces the leader between answers.
+  const response = await new Promise<unknown>((resolve, reject) => {
+    socket.on('error', reject);
+    socket.on('open', () =>
+      socket.send('{"id":1,"call":"getRegistration","input":{"params":{"id":"n"}}}'),
+    );
+    socket.on('message', (data: Buffer) => {
+      const message = JSON.parse(data.toString()) as { id?: number };
+      if (message.id === 1) resolve(message);
+    });
+  });
+  t.same(response, { id: 1, response: { id: 'n' } });
+  t.equal(lines.size, 1);
+  const closed = new Promise((resolve) => socket.on('close', resolve));
+  lines.close();
+  await closed;
+});
+
+t.test('a line cannot be opened from a web page, or on another path', async (t) => {
+  const { port, lines } = await setUp(t);
+  const page = await raw(
+    port,
+    upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'),
+  );
+  t.match(page, /^HTTP\/1\.1 400 .*"code":"invalidRequest".*requests of other web pages/s);
+  t.match(
+    await raw(port, upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)),
+    /^HTTP\/1\.1 404 .*workers connect to \/v1\/workers\/connect/s,
+  );
+  t.equal(lines.size, 0);
+});
+
+t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => {
+  const { port } = await setUp(t);
+  t.match(
+    await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+    /^HTTP\/1\.1 200 .*answerOf/s,
+  );
+  t.match(
+    await raw(
+      port,
+      `${upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c', 'content-length: 2')}{}`,
+    ),
+    /^HTTP\/1\.1 400 .*send the request without it/s,
+  );
+});
+
+t.test('a large answer arrives complete after an ignored upgrade', async (t) => {
+  const piece = Buffer.alloc(64 << 10, 'x');
+  const pieces = async function* () {
+    for (let at = 0; at < 40; at += 1) yield piece;
+  };
+  const { port } = await setUp(t, { getBackup: async () => pieces() });
+  const response = await raw(port, upgrade(port, 'GET /v1/backup HTTP/1.1', 'upgrade: h2c'));
+  t.equal(response.match(/x{65536}/g)?.length, 40);
+});
+
+t.test(
+  'a pipelined upgrade request closes the connection, and does not crash the manager',
+  async (t) => {
+    const { port } = await setUp(t);
+    const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
+    for (const more of [['upgrade: h2c'], WEBSOCKET]) {
+      t.notMatch(
+        await raw(port, ahead + upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...more)),
+        /HTTP.*HTTP/s,
+        'no second answer',
+      );
+      t.match(
+        await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+        /^HTTP\/1\.1 200 /,
+      );
+    }
+  },
+);
+
+t.test(
+  'a client that requests an upgrade, sends more data and disconnects leaks no connection',
+  async (t) => {
+    const { port, server } = await setUp(t);
+    const firsts = [
+      upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
+      upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c'),
+      upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET),
+      'CONNECT example.com:443 HTTP/1.1\r\nhost: localhost\r\n\r\n',
+    ];
+    for (const first of firsts) {
+      const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on(
+        'error',
+        () => {},
+      );
+      socket.write(first);
+      await once(socket, 'data');
+      socket.write('more');
+      await until(
+        () => server.stats.connections() === 0,
+        `no connection after ${first.slice(0, 20)}`,
+        10_000,
+      );
+      t.pass(first.slice(0, 20));
+      socket.destroy();
+    }
+  },
+);
+
+t.test('long calls are rejected while others fill the heap budget', async (t) => {
+  const held: (() => void)[] = [];
+  const getRegistration = () =>
+    new Promise<never>((resolve) => held.push(() => resolve({} as never)));
+  const { port } = await setUp(t, { getRegistration });
+  const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
+  const responses = new Map<unknown, unknown>();
+  socket.on('message', (data: Buffer) => {
+    const message = JSON.parse(data.toString()) as { id?: number };
+    responses.set(message.id, message);
+  });
+  await once(socket, 'open');
+  let id = 0;
+  const isAccepted = async (numbers: number): Promise<boolean> => {
+    const before = held.length;
+    socket.send(
+      `{"id":${++id},"call":"getRegistration","input":{"params":{"id":"n"}},"padding":[${'0,'.repeat(numbers)}0]}`,
+    );
+    await until(() => held.length > before || responses.has(id), 'the call to arrive');
+    return held.length > before;
+  };
+  // Each counts as 11 MB.
+  while ((await isAccepted(500_000)) && id < 200);
+  t.match(responses.get(id), { problem: { code: 'overloaded', retryAfterMs: 250 } });
+  t.ok(await isAccepted(0), 'a short call');
+  for (const respond of held) respond();
+  t.ok(await isAccepted(500_000), 'responses release the budget');
+});
+
+t.test('a worker learns that its connection was accepted before it is open', async (t) => {
+  const { port } = await setUp(t);
+  const seen: string[] = [];
+  const keys = new WorkerKeys({ nodeId: 'n', token: null, file: null }, systemClock);
+  t.teardown(() => keys.close());
+  const events = {
+    onAccepted: () => seen.push('accepted'),
+    onOpen: () => seen.push('open'),
+    onClosed: () => seen.push('closed'),
+    onText() {},
+  };
+  const socket = createDialer(keys)(`http://127.0.0.1:${port}`, events, null);
+  t.teardown(() => socket.close());
+  await until(() => seen.some((event) => event !== 'accepted'), 'the handshake');
+  t.strictSame(seen, ['accepted', 'open']);
+});

@@ -1,0 +1,178 @@
+import { setImmediate as nextIteration } from 'node:timers/promises';
+import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
+import {
+  BURST_MS,
+  MAX_DELAY_MS,
+  SLICE_MS,
+  type WorkClass,
+  WorkQueue,
+} from '../../../../src/manager/shared/work-queue.js';
+import { systemClock } from '../../../../src/shared/clock.js';
+import t from '../../../exact-tap.js';
+import { ManualClock, settle } from '../../../manual-clock.js';
+import { sendRequest, serve, TASK } from '../http-helpers.js';
+
+/** A queue whose jobs take virtual time. */
+function setUp() {
+  const clock = new ManualClock();
+  const host = { isHolding: false, serveConsensus() {}, holdsSubmits: () => host.isHolding };
+  const work = new WorkQueue(clock, host);
+  const ran: WorkClass[] = [];
+  const rejected: string[] = [];
+  const spend = (ms: number): void => clock.set(clock.nowMs() + ms);
+  const add = (workClass: WorkClass, count = 1, ms = 1): void => {
+    const run = (): void => {
+      ran.push(workClass);
+      spend(ms);
+    };
+    for (let index = 0; index < count; index += 1)
+      work.add(workClass, run, workClass === 'worker' ? null : ({ code }) => rejected.push(code));
+  };
+  const until = async (condition: () => boolean): Promise<void> => {
+    for (let iterations = 0; !condition(); iterations += 1) {
+      if (iterations > 1e6) throw new Error(`stuck after ${ran.length} jobs`);
+      await nextIteration();
+    }
+  };
+  const count = (workClass: WorkClass): number => ran.filter((each) => each === workClass).length;
+  return { clock, host, work, ran, rejected, spend, add, until, count };
+}
+
+t.test('a burst runs in slices, and so does the work that follows a yield', async (t) => {
+  const { clock, work, ran, spend, add } = setUp();
+  const endsAt = clock.nowMs() + 400;
+  add('worker', 200);
+  t.equal(ran.length, SLICE_MS, 'the first slice runs at once');
+  for (let index = 0; index < 200; index += 1) void work.yield('request').then(() => spend(1));
+  let longestMs = 0;
+  while (clock.nowMs() < endsAt) {
+    const startedAt = clock.nowMs();
+    await nextIteration();
+    longestMs = Math.max(longestMs, clock.nowMs() - startedAt);
+  }
+  t.equal(longestMs, SLICE_MS);
+});
+
+t.test('workers come first, and each other class keeps its share of the time', async (t) => {
+  const { ran, add, until, count } = setUp();
+  for (const workClass of ['worker', 'submit', 'request'] as const) add(workClass, 2000);
+  await until(() => ran.length >= 1800);
+  t.ok(count('request') >= 180 && count('request') <= 250, `requests: ${count('request')}`);
+  t.ok(count('submit') >= 60 && count('submit') <= 83, `submits: ${count('submit')}`);
+});
+
+t.test('a job that has begun is finished before the next ones of its class', async (t) => {
+  const { work, ran, add } = setUp();
+  add('submit', 100);
+  await work.resume('submit');
+  t.equal(ran.length, SLICE_MS);
+});
+
+t.test('held submits get only their share, even if nothing else waits', async (t) => {
+  const { clock, host, work, ran, add, until } = setUp();
+  host.isHolding = true;
+  add('submit', 100, 3);
+  await clock.advance(1000);
+  t.ok(ran.length >= 10 && ran.length <= 20, `${ran.length} ran`);
+  host.isHolding = false;
+  work.wake();
+  await until(() => ran.length === 100);
+});
+
+t.test('a burst is absorbed, a standing queue is shed, and workers never are', async (t) => {
+  const { work, ran, rejected, add, until, count } = setUp();
+  add('submit', BURST_MS - 100);
+  await until(() => ran.length === BURST_MS - 100);
+  t.same(rejected, []);
+  for (let iteration = 0; iteration < 400; iteration += 1) {
+    add('submit', 5 * SLICE_MS);
+    await nextIteration();
+  }
+  t.same([...new Set(rejected)], ['overloaded']);
+  t.equal(work.shed('submit'), rejected.length);
+  t.ok(work.delayMs('submit') <= MAX_DELAY_MS + 2 * SLICE_MS, 'the delay is bounded');
+  add('worker', 2 * BURST_MS);
+  await until(() => count('worker') === 2 * BURST_MS);
+  t.equal(work.delayMs('submit'), 0);
+});
+
+t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
+  const { work, ran, add } = setUp();
+  add('worker', 10_000);
+  for (let iteration = 0; iteration < 100; iteration += 1) {
+    work.onConnection();
+    await nextIteration();
+  }
+  t.ok(ran.length > SLICE_MS && ran.length < 10 * SLICE_MS, `${ran.length} ran`);
+});
+
+t.test('over HTTP, a shed submit gets 429 unparsed, and other requests overtake it', async (t) => {
+  const { clock, host, work, spend, add, until } = setUp();
+  const { server, base, calls } = await serve({}, { work });
+  t.teardown(() => server.close());
+  host.isHolding = true;
+  add('submit', 1, BURST_MS);
+  await settle();
+  const submit = sendRequest(base, 'POST', '/v1/tasks', 'not JSON', {
+    connection: 'keep-alive',
+    'content-type': 'application/json',
+  });
+  await until(() => clock.pending > 0);
+  t.equal((await sendRequest(base, 'GET', '/v1/nodes')).status, 200);
+  spend(BURST_MS + 1);
+  work.wake();
+  t.match(await submit, { status: 429, headers: { 'retry-after': '1', connection: 'keep-alive' } });
+  t.equal(calls.length, 1);
+});
+
+t.test('event streams run in slices, wait for new connections, and outrank nothing', async (t) => {
+  const { clock, work, ran, spend, add, until } = setUp();
+  let batches = 0;
+  for (let index = 0; index < 100; index += 1)
+    void work.yieldStream().then(() => {
+      batches += 1;
+      spend(1);
+    });
+  add('submit');
+  t.same(ran, ['submit']);
+  const startedAt = clock.nowMs();
+  work.onConnection();
+  await nextIteration();
+  t.equal(batches, 0);
+  await until(() => batches > 0);
+  t.equal(clock.nowMs() - startedAt, SLICE_MS);
+});
+
+t.test('only one scrape at a time goes before other requests', async (t) => {
+  const work = new WorkQueue(systemClock);
+  const added = t.capture(work, 'add', work.add);
+  const scrapes: ((text: string) => void)[] = [];
+  const scrape = () => new Promise<string>((resolve) => scrapes.push(resolve));
+  const { server, base } = await serve(
+    {},
+    { work, metrics: async () => ({ contentType: 'text/plain', scrape }) },
+  );
+  t.teardown(() => server.close());
+  for (const round of ['first', 'second']) {
+    const responses = [1, 2, 3].map(() => sendRequest(base, 'GET', '/metrics'));
+    while (scrapes.length < responses.length) await nextIteration();
+    for (const respond of scrapes.splice(0)) respond('');
+    await Promise.all(responses);
+    t.same(
+      added().map(({ args }) => args[0]),
+      ['worker', 'request', 'request'],
+      round,
+    );
+  }
+});
+
+t.test('a large array is parsed in several slices', async (t) => {
+  const work = new WorkQueue(systemClock);
+  const resumed = t.capture(work, 'resume', work.resume);
+  const { server, base, calls } = await serve({}, { work });
+  t.teardown(() => server.close());
+  const tasks = Array(4).fill({ run: { ...TASK.run, input: 'x'.repeat(PART_BYTES) } });
+  t.equal((await sendRequest(base, 'POST', '/v1/tasks/batch', JSON.stringify(tasks))).status, 200);
+  t.ok(JSON.stringify(calls[0]?.input.body) === JSON.stringify(tasks));
+  t.ok(resumed().length >= tasks.length);
+});

@@ -1,0 +1,7 @@
+/** The short run of fuzz/fuzz.ts. fuzz.long.ts has more seeds and rounds. */
+import t from '../../../exact-tap.js';
+import { fuzz } from './fuzz.js';
+
+t.setTimeout(300_000);
+
+t.test('no input stops a manager', { timeout: 300_000 }, (t) => fuzz(t, 1, 2));

@@ -1,0 +1,95 @@
+/** The leader divides its own commands on tasks that are scattered over a backlog. */
+
+import { logIndex, term } from '../../../../raft/ids.js';
+import { plainConfiguration } from '../../../../raft/membership.js';
+import { findTask } from '../../../../src/cluster/queries/views.js';
+import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
+import { taskId } from '../../../../src/model/ids.js';
+import type { Task } from '../../../../src/model/model.js';
+import t from '../../../exact-tap.js';
+import { succeeded, VirtualCluster } from '../helpers.js';
+
+const COUNT = 150;
+/** The packs of 16 such tasks that fit into one budget. */
+const MAX_PER_BATCH = 60;
+const input = 'x'.repeat(2000);
+
+async function open() {
+  const sim = await VirtualCluster.open({ managers: 1 });
+  const { leader } = sim;
+  const { replica } = leader;
+  await sim.wait(
+    replica.propose([{ type: 'updateSettings', settings: { maxStateBytes: 32 << 20 } }], 1),
+  );
+  const body = Array.from({ length: 17 * COUNT }, (_, index) => ({
+    id: `t${index}`,
+    run: { type: 'handler', name: 'work', input },
+    ...(index % 17 === 0 ? { queue: 'rare' } : { delay: '1d' }),
+  }));
+  await sim.wait(sim.call(leader, 'submitTasks', { body }));
+  await sim.wait(replica.flush());
+  const tasks = () =>
+    Array.from(
+      { length: COUNT },
+      (_, n) => findTask(replica.state, taskId(`t${17 * n}`), replica.finished) as Task,
+    );
+  /** Whether all have this state, and no batch has changed too many of them. */
+  const isDivided = (state: string): boolean =>
+    tasks().every(
+      ({ status }, _, all) =>
+        status.state === state &&
+        all.filter((other) => other.status.revision === status.revision).length <= MAX_PER_BATCH,
+    );
+  return { sim, leader, tasks, isDivided };
+}
+
+t.test('assignments and reports', async (t) => {
+  const { sim, leader, tasks, isDivided } = await open();
+  const { session } = await sim.wait(sim.register(leader, 'n', { slots: COUNT }));
+  await sim.elapse(30);
+  t.ok(isDivided('assigned'));
+  const items = tasks().map(({ id, status }) => succeeded(id, status.epoch));
+  await sim.wait(sim.report(leader, 'n', session, items));
+  t.ok(isDivided('succeeded'));
+});
+
+t.test('single cancels', async (t) => {
+  const { sim, leader, tasks, isDivided } = await open();
+  const cancel = ({ id }: Task) => sim.call(leader, 'cancelTask', { params: { id }, body: {} });
+  await sim.wait(Promise.all(tasks().map(cancel)));
+  t.ok(isDivided('cancelled'));
+});
+
+t.test('a cancel by filter', async (t) => {
+  const { sim, leader, isDivided } = await open();
+  let cursor: string | null = null;
+  do {
+    const body: object = { filter: { queue: 'rare' }, requestId: 'r', ...(cursor && { cursor }) };
+    ({ cursor } = await sim.wait(sim.call(leader, 'cancelTasks', { body })));
+  } while (cursor !== null);
+  t.ok(isDivided('cancelled'));
+});
+
+t.test('packs that change while a write is encoded are read in slices too', async (t) => {
+  const { sim, leader, tasks } = await open();
+  const { state } = leader.replica;
+  let nowMs = 0;
+  // Each look at this clock ends a slice.
+  const clock = { ...leader.process.clock, nowMs: () => 100 * nowMs++ };
+  const at = { index: logIndex(1), term: term(1) };
+  const writer = new StateWriter(clock, sim.random, 0, 1 << 20, {
+    ...at,
+    configuration: plainConfiguration([]),
+  });
+  const take = () => writer.take(state, at.index, at.term);
+  writer.applied({ ...at, kind: 'command', data: new Uint8Array() });
+  for (const task of tasks().slice(0, 10)) state.tasks.markDirty(task);
+  t.equal(take(), null);
+  for (const task of tasks()) state.tasks.markDirty(task);
+  let readAtOnce: number;
+  do {
+    writer.encodeSlice(state);
+    readAtOnce = state.tasks.dirtyPacks;
+  } while (take() === null);
+  t.equal(readAtOnce, 0);
+});

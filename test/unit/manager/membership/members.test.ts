@@ -1,0 +1,365 @@
+/**
+ * The members of the cluster: how the leader reconciles the membership, and which requests it
+ * rejects.
+ */
+
+import type { Configuration, TargetMembership } from '../../../../raft/entry.js';
+import { type LogIndex, type ServerId, serverId } from '../../../../raft/ids.js';
+import { plainConfiguration } from '../../../../raft/membership.js';
+import {
+  type AddressBook,
+  encodeAddressBook,
+  type ManagerEntry,
+  parseAddressBook,
+  wasRemoved,
+} from '../../../../src/manager/members/address-book.js';
+import { Members } from '../../../../src/manager/members/members.js';
+import { reconcile } from '../../../../src/manager/members/reconcile.js';
+import {
+  checkOkToStop,
+  createAddressBook,
+  type JoinRequest,
+  join,
+  type MembershipDecision,
+  move,
+  moveDisconnected,
+  type ProbedHealth,
+  remove,
+  setVotes,
+} from '../../../../src/manager/members/requests.js';
+import { compareTimelines, parseTimeline } from '../../../../src/protocol/timeline.js';
+import t from '../../../exact-tap.js';
+
+const TIMELINE = { number: 1, nonce: 'a' };
+const ids = (...numbers: number[]): ServerId[] => numbers.map(serverId);
+const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => ({
+  name,
+  key: `key-${name}`,
+  peer: `${name}:7201`,
+  api: `http://${name}:7101`,
+  labels: {},
+  ...more,
+});
+const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
+  id: serverId(id),
+  ...request(`m${id}`),
+  votes: true,
+  replaces: 0,
+  ...more,
+});
+const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
+  timeline: TIMELINE,
+  nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
+  minVoters: 0,
+  managers,
+  ...more,
+});
+const configuration = (
+  voters: number[],
+  of: AddressBook,
+  more: Partial<Configuration> = {},
+): Configuration => ({
+  ...plainConfiguration(ids(...voters)),
+  book: encodeAddressBook(of),
+  ...more,
+});
+/**
+ * All managers are up, except the given ones, which have been silent for `silentMs`. All have
+ * caught up, except those in `behind`.
+ */
+const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedHealth => ({
+  isReachable: (server) => !away.includes(server),
+  isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
+  silentMs: (server) => (away.includes(server) ? silentMs : 0),
+  connectedMs: (server) => (away.includes(server) ? 0 : 90_000),
+});
+const targetOf = (ordered: MembershipDecision): TargetMembership => {
+  if (ordered.code !== 'target') throw new Error(JSON.stringify(ordered));
+  return ordered.target;
+};
+
+t.test(
+  'the number of voters is odd: the second manager stays a learner until there is a third',
+  async (t) => {
+    const two = book([entry(1), entry(2)]);
+    t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
+    const three = book([entry(1), entry(2), entry(3)], { minVoters: 3 });
+    t.match(
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()),
+      { voters: [1, 2, 3], learners: [] },
+      'both at once',
+    );
+    t.equal(
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])),
+      null,
+      'not while one of them is down',
+    );
+    const opened = reconcile(configuration([1, 2, 3], three), facts());
+    t.equal(
+      parseAddressBook({ book: opened?.book ?? '' }).minVoters,
+      0,
+      'with three voters the cluster accepts work',
+    );
+    const four = book([entry(1), entry(2), entry(3), entry(4)]);
+    t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), facts()), null);
+    const six = book([1, 2, 3, 4, 5, 6].map((id) => entry(id)));
+    t.match(
+      reconcile(configuration([1, 2, 3], six, { learners: ids(4, 5, 6) }), facts()),
+      { voters: [1, 2, 3, 4, 5], learners: [6] },
+      'five at most',
+    );
+    const left = book([entry(1), entry(2), entry(4)]);
+    t.match(
+      reconcile(configuration([1, 2], left, { learners: ids(4) }), facts()),
+      { voters: [1, 2, 4] },
+      'after a removal a learner makes the number odd again',
+    );
+    const demoted = book([entry(1), entry(2), entry(3, { votes: false })]);
+    t.equal(
+      reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()),
+      null,
+      'a demoted manager is not promoted',
+    );
+    t.equal(
+      reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()),
+      null,
+      'no change is proposed while the configuration is joint',
+    );
+  },
+);
+
+t.test('a new disk replaces its predecessor, which is then removed', async (t) => {
+  const replacing = book([
+    entry(1),
+    entry(2),
+    entry(3),
+    entry(4, { name: 'm3', replaces: serverId(3) }),
+  ]);
+  const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3]));
+  t.match(swap, { voters: [1, 2, 4], learners: [3] });
+  t.equal(
+    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])),
+    null,
+    'not while the new disk is down',
+  );
+  const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), facts([3]));
+  t.match(done, { voters: [1, 2, 4], learners: [] });
+  const after = parseAddressBook({ book: done?.book ?? '' });
+  t.same(
+    after.managers.map(({ id, replaces }) => [id, replaces]),
+    [
+      [1, 0],
+      [2, 0],
+      [4, 0],
+    ],
+  );
+  t.ok(wasRemoved(after, serverId(3)));
+  t.notOk(wasRemoved(after, serverId(5)), 'an unknown server does not count as removed');
+});
+
+t.test(
+  'a joining disk gets one new id, and can take over a name only from a silent manager',
+  async (t) => {
+    const three = book([entry(1), entry(2), entry(3)]);
+    const now = configuration([1, 2, 3], three);
+    const joined = targetOf(join(request('m4'), 60_000)(now, facts()));
+    t.match(joined, { voters: [1, 2, 3], learners: [4] });
+    const next = { ...now, learners: ids(4), book: joined.book as string };
+    t.match(
+      join(request('m4'), 60_000)(next, facts()),
+      { code: 'done', manager: { id: 4 } },
+      'a repeated request returns the same server',
+    );
+    const without = {
+      ...next,
+      learners: [],
+      book: targetOf(remove('m4')(next, facts())).book as string,
+    };
+    t.match(
+      join(request('m5'), 60_000)(without, facts()),
+      { manager: { id: 5 } },
+      'the id of a server that was removed is never used again',
+    );
+    t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
+      code: 'rejected',
+      reason: 'nameConflict',
+      text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
+      isTemporary: false,
+    });
+    t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), {
+      code: 'rejected',
+      reason: 'addressConflict',
+      text: /m2/,
+    });
+
+    const fresh = request('m3', { key: 'new disk' });
+    t.match(join(fresh, 60_000)(now, facts([3], 20_000)), {
+      code: 'rejected',
+      reason: 'nameConflict',
+      text: /silent for 20 s; in 40 s/,
+      isTemporary: true,
+    });
+    t.match(join(fresh, 60_000)(now, facts([3])), {
+      code: 'target',
+      manager: { id: 4, replaces: 3 },
+      target: { voters: [1, 2, 3], learners: [4] },
+    });
+    t.match(
+      join(fresh, 60_000)(now, facts([2, 3])),
+      { code: 'rejected', reason: 'quorumAtRisk', isTemporary: true },
+      'never when too few voters are left to agree',
+    );
+    const busy = book([
+      entry(1),
+      entry(2),
+      entry(3),
+      entry(4, { name: 'm2', replaces: serverId(2) }),
+    ]);
+    t.match(
+      join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
+      { code: 'rejected', reason: 'membershipChangeInProgress' },
+      'one at a time',
+    );
+  },
+);
+
+t.test('expected managers get their ids before they join', async (t) => {
+  const places = ['m1', 'm2', 'm3'].map((name) => ({
+    name,
+    peer: `${name}:7201`,
+    api: `http://${name}:7101`,
+  }));
+  const first = createAddressBook(TIMELINE, request('m1'), places);
+  t.match(first, {
+    nextId: 4,
+    minVoters: 3,
+    managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }],
+  });
+  const bootstrapped = configuration([1], first);
+  t.match(join(request('m3'), 60_000)(bootstrapped, facts()), {
+    code: 'target',
+    manager: { id: 3, replaces: 0 },
+    target: { voters: [1], learners: [3] },
+  });
+  t.match(join(request('m9'), 60_000)(bootstrapped, facts()), { manager: { id: 4 } });
+  for (const alone of [[], places.slice(0, 1)])
+    t.equal(
+      createAddressBook(TIMELINE, request('m1'), alone).minVoters,
+      0,
+      'a single manager accepts work at once',
+    );
+});
+
+t.test(
+  'requests that would lose the quorum are rejected, with advice on what to do first',
+  async (t) => {
+    const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
+    t.match(remove('m3')(now, facts([3])), {
+      code: 'target',
+      target: { voters: [1, 2], learners: [] },
+    });
+    t.match(remove('m3')(now, facts([2])), {
+      code: 'rejected',
+      reason: 'quorumAtRisk',
+      text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
+    });
+    t.match(
+      remove('m3')(now, facts([], 0, [2])),
+      { code: 'rejected', reason: 'quorumAtRisk' },
+      'a manager that is still copying the state does not count',
+    );
+    t.match(remove('m9')(now, facts()), {
+      code: 'rejected',
+      reason: 'managerNotFound',
+      text: /the cluster has m1, m2, m3/,
+    });
+    t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), {
+      code: 'rejected',
+      reason: 'quorumAtRisk',
+      text: /the only voter/,
+    });
+    t.match(setVotes('m2', false)(now, facts()), {
+      code: 'target',
+      target: { voters: [1, 3], learners: [2] },
+    });
+    t.match(setVotes('m2', true)(now, facts()), { code: 'done' });
+    t.match(setVotes('m2', false)(now, facts([3])), { code: 'rejected', reason: 'quorumAtRisk' });
+    t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(now, facts()), {
+      code: 'target',
+      manager: { peer: 'b:1' },
+      target: { voters: [1, 2, 3] },
+    });
+    t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), {
+      code: 'rejected',
+      reason: 'addressConflict',
+    });
+
+    const away = { peer: 'b:1', api: 'http://b:2' };
+    t.match(moveDisconnected('m2', away)(now, facts([2])), {
+      code: 'target',
+      manager: { peer: 'b:1' },
+    });
+    t.match(moveDisconnected('m2', away)(now, facts()), {
+      code: 'rejected',
+      reason: 'invalidRequest',
+      text: /reports its own addresses.*http:\/\/m2:7101.*--advertise/,
+    });
+    t.match(moveDisconnected('m9', away)(now, facts()), {
+      code: 'rejected',
+      reason: 'managerNotFound',
+    });
+
+    t.equal(checkOkToStop(now, 'm1', facts()), null);
+    t.match(
+      checkOkToStop(now, 'm1', facts([], 0, [3])),
+      { reason: 'quorumAtRisk', isTemporary: true },
+      'm3 is back, and has not caught up',
+    );
+    t.match(checkOkToStop(now, 'm1', facts([2])), {
+      reason: 'quorumAtRisk',
+      text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/,
+    });
+    t.equal(
+      checkOkToStop(now, 'm2', facts([2])),
+      null,
+      'a manager that is already down does not affect the quorum',
+    );
+    t.match(checkOkToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
+      reason: 'membershipChangeInProgress',
+    });
+  },
+);
+
+t.test('timelines are parsed and compared', async (t) => {
+  t.same(parseTimeline('2.abc'), { number: 2, nonce: 'abc' });
+  for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseTimeline(text), null, text);
+  t.equal(compareTimelines(TIMELINE, TIMELINE), 'same');
+  t.equal(compareTimelines({ number: 2, nonce: 'b' }, TIMELINE), 'older');
+  t.equal(compareTimelines(TIMELINE, { number: 2, nonce: 'b' }), 'newer');
+  t.equal(compareTimelines(TIMELINE, { number: 1, nonce: 'b' }), 'stranger');
+});
+
+t.test(
+  'a manager that has moved is known by both addresses until the address book has the new one',
+  async (t) => {
+    const text = encodeAddressBook(book([entry(1), entry(2)]));
+    const directory = new Members({ index: 1 as LogIndex, text }, () => {});
+    const [id] = ids(2) as [ServerId];
+    const moved = { peer: 'm2:9999', api: 'http://m2:9998' };
+    const tried = (): string | undefined => directory.getAddresses(id)?.peer;
+    directory.learnAddresses(id, moved);
+    t.equal(tried(), 'm2:9999');
+    // A connection to the old address may fail after the manager has announced the new one.
+    directory.noteUnreachable(id);
+    t.equal(tried(), 'm2:7201');
+    t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
+    directory.noteUnreachable(id);
+    t.equal(tried(), 'm2:9999');
+    directory.learn({
+      index: 2 as LogIndex,
+      text: encodeAddressBook(book([entry(1), entry(2, moved)])),
+    });
+    t.equal(directory.moved.size, 0);
+    t.equal(tried(), 'm2:9999');
+  },
+);

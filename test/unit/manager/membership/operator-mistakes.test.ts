@@ -1,0 +1,141 @@
+/** Operations that would stop a cluster, or leave it without backups, are refused or reported. */
+import { X509Certificate } from 'node:crypto';
+import { chownSync, mkdirSync, readdirSync, renameSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
+import { QuorateClient } from '../../../../src/client/index.js';
+import { requireLeader } from '../../../../src/manager/bootstrap/join-intent.js';
+import {
+  ensureEmptyDirectory,
+  retireDirectory,
+} from '../../../../src/manager/bootstrap/prepare.js';
+import { openStopped } from '../../../../src/manager/bootstrap/stopped.js';
+import { readKeyring } from '../../../../src/manager/keys/keyring.js';
+import { systemClock } from '../../../../src/shared/clock.js';
+import t from '../../../exact-tap.js';
+import { slow } from '../../../slow.js';
+import { EMPTY_INPUT, InProcessCluster, startTlsCluster } from '../in-process.js';
+import { until } from '../process-helpers.js';
+
+t.setTimeout(300_000);
+
+t.test(
+  "root does not touch the data of another user's manager",
+  { skip: process.geteuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const cluster = await InProcessCluster.open(t);
+    await cluster.stop(1);
+    const directory = cluster.directoryOf(1);
+    chownSync(join(directory, 'position'), 1234, 1234);
+    const list = () => readdirSync(directory, { recursive: true });
+    const before = list();
+    for (const open of [openStopped, retireDirectory, () => cluster.start(1)])
+      await t.rejects(async () => open(directory), { message: /sudo -u '#1234'/ });
+    t.same(list(), before);
+
+    chownSync(join(directory, 'position'), 0, 0);
+    chownSync(directory, 1234, 1234);
+    await retireDirectory(directory);
+    t.equal(
+      await ensureEmptyDirectory(directory),
+      directory,
+      "root's manager rejoins on any mount",
+    );
+    const empty = join(directory, 'empty');
+    mkdirSync(empty);
+    chownSync(empty, 1234, 1234);
+    await t.rejects(ensureEmptyDirectory(empty), { code: 'invalidConfig', message: /#1234/ });
+    t.same(readdirSync(empty), []);
+  },
+);
+
+t.test('a backup that cannot be written raises an alert', async (t) => {
+  const cluster = await InProcessCluster.open(t, 1, {
+    backupEvery: '1s',
+    backupTo: import.meta.filename,
+  });
+  const { alerts } = await cluster.ask(1, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+    alerts.some(({ code }) => code === 'backupFailing'),
+  );
+  t.match(alerts[0], { subject: 'm1', level: 'bad', text: /EEXIST|ENOTDIR/ });
+});
+
+slow.test(
+  'a CA is not pruned while it is needed, and nobody rejoins without a leader',
+  async (t) => {
+    let aheadMs = 0;
+    const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
+    const { cluster, admin, managers, closing, withToken } = await startTlsCluster(t, {}, clock);
+    const old = await admin.tokens.list();
+    // The dates of a certificate have whole seconds.
+    aheadMs = 1000;
+    const { publicKey } = new X509Certificate(
+      (await admin.ca.rotate()).certificates.at(-1) as string,
+    );
+    const hasFollowed = (id: number) =>
+      new X509Certificate(readKeyring(cluster.directoryOf(id))?.own?.certificate ?? '').verify(
+        publicKey,
+      );
+    await until(() => [1, 2, 3].every(hasFollowed), 'new certificates');
+    await t.rejects(admin.ca.prune(), { code: 'caInUse', message: /tokens from before.*managers/ });
+    const { token } = await admin.tokens.create({ name: 'new', role: 'admin' });
+    const client = closing(
+      new QuorateClient({ managers: managers.map(({ apiAddress }) => apiAddress), token }),
+    );
+    for (const { id } of old) await client.tokens.revoke(id);
+    const { serverId } = cluster.at(3).config;
+    const isSilent = async () =>
+      cluster.at(await cluster.leads()).replica.membership.health.silentMs(serverId) > 0;
+    await cluster.stop(3);
+    await until(isSilent, 'm3 is silent');
+    await t.rejects(client.ca.prune(), { code: 'caInUse', message: /are down.*: m3\./ });
+    await cluster.start(3, {}, { clock });
+    await until(async () => !(await isSilent()), 'm3 is back');
+    t.equal((await client.ca.prune()).certificates.length, 1);
+
+    const transport = withToken(token);
+    await requireLeader(transport, cluster.addressOf(1), systemClock);
+    for (const id of [2, 3]) await cluster.stop(id);
+    await until(() => cluster.at(1).replica.leaderId === 0, 'no leader');
+    const fast = { ...systemClock, nowMs: () => 100 * systemClock.nowMs() };
+    await t.rejects(requireLeader(transport, cluster.addressOf(1), fast), { code: 'quorumAtRisk' });
+  },
+);
+
+slow.test('a follower makes the backups of a leader that lacks the flags', async (t) => {
+  const cluster = await InProcessCluster.open(t, 3);
+  const id = [1, 2, 3].find((each) => !cluster.at(each).replica.isLeader) as number;
+  const backupTo = join(cluster.root, 'backups');
+  mkdirSync(`${backupTo}.disk`);
+  symlinkSync(`${backupTo}.disk`, backupTo);
+  await cluster.stop(id);
+  await cluster.start(id, { backupEvery: '1s', backupTo });
+  await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
+  await cluster.leads();
+  const leader = [1, 2, 3].find((each) => cluster.at(each).replica.isLeader) as number;
+  const { alerts } = await cluster.ask(leader, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+    alerts.some(({ code }) => code === 'flagsDiffer'),
+  );
+  t.match(
+    alerts.filter(({ code }) => code === 'flagsDiffer'),
+    [{ subject: '--backup-every', text: /: off/ }],
+  );
+
+  const untilAlert = (at: number, pattern: RegExp) =>
+    cluster.ask(at, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+      alerts.some(({ code, text }) => code === 'backupFailing' && pattern.test(text)),
+    );
+  renameSync(`${backupTo}.disk`, `${backupTo}.gone`);
+  await untilAlert(leader, /backup of manager m\d fails/);
+  const stored = (at = leader) => cluster.at(at).replica.state.settings.managerFlags?.[id];
+  await until(() => stored()?.backupEveryMs === 1000, 'the stored flags');
+  for (const each of [1, 2, 3]) await cluster.stop(each);
+  const others = [1, 2, 3].filter((each) => each !== id);
+  await Promise.all(others.map((each) => cluster.start(each)));
+  const findLeader = () => others.find((each) => cluster.at(each).replica.leadership !== null);
+  await until(() => findLeader() !== undefined, 'a new leader');
+  const next = findLeader() as number;
+  await untilAlert(next, /No backups are made/);
+  const removal = { ...EMPTY_INPUT, params: { id: `m${id}` } };
+  await cluster.ask(next, 'removeManager', removal, () => true);
+  await until(() => stored(next) === undefined, 'the end of the stored flags');
+});

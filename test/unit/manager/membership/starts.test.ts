@@ -1,0 +1,153 @@
+/** Managers track the latest start of each other's disks, and share what they have seen. */
+
+import { type ServerId, serverId } from '../../../../raft/ids.js';
+import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.js';
+import {
+  BootCounters,
+  type BootRecord,
+  MAX_CONFIRMED_BOOTS,
+  MAX_EARLIER_BOOTS,
+  nextBoot,
+  type SeenBoots,
+} from '../../../../src/manager/peers/starts.js';
+import t from '../../../exact-tap.js';
+
+const C = serverId(3);
+const start = (number: number, nonce = `w${number}`): BootRecord => ({
+  number,
+  nonce,
+  earlier: Object.fromEntries(
+    Array.from({ length: number - 1 }, (_, at) => [at + 1, `w${at + 1}`]),
+  ),
+});
+const told = (of: BootRecord): SeenBoots => new Map([[C, of]]);
+
+function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
+  let count = 0;
+  const starts = new BootCounters({
+    seen: new Map(),
+    save: () => {
+      count += 1;
+    },
+  });
+  const outdated: ServerId[][] = [];
+  starts.onChange((servers) => outdated.push([...servers]));
+  return { starts, outdated, saved: () => count };
+}
+
+t.test(
+  'a manager that missed a later start rejects an old copy of the disk once a peer has told it',
+  async (t) => {
+    const { starts, outdated, saved } = manager();
+    starts.record(C, start(3));
+    const release = starts.trackConnection(C);
+    starts.learn(told(start(2)));
+    t.equal(saved(), 1, 'nothing new');
+    starts.learn(told(start(5)));
+    t.same(outdated, [[], [C]], 'the current connection must be closed');
+    t.equal(starts.check(C, start(3)), 'older');
+    t.equal(
+      starts.check(C, start(5)),
+      'ok',
+      'the newest start need not wait for the previous connection to close',
+    );
+    release();
+    t.equal(starts.check(C, start(4)), 'older', 'the next start of the old copy is rejected too');
+    starts.learn(told(start(6)));
+    t.same(outdated.at(-1), [], 'nobody is connected');
+    t.equal(saved(), 3);
+  },
+);
+
+t.test(
+  'two copies of one disk that different managers admitted are both disconnected',
+  async (t) => {
+    const [a, b] = [manager(), manager()];
+    a.starts.record(C, start(5, 'one'));
+    b.starts.record(C, start(5, 'two'));
+    b.starts.trackConnection(C);
+    b.starts.learn(a.starts.seen);
+    t.same(b.outdated.at(-1), [C]);
+    a.starts.learn(b.starts.seen);
+    b.starts.learn(a.starts.seen);
+    for (const { starts, saved } of [a, b]) {
+      t.equal(starts.check(C, start(5, 'one')), 'copied');
+      t.equal(starts.check(C, start(5, 'two')), 'copied');
+      t.equal(saved(), 2, 'nothing more is saved');
+    }
+    a.starts.learn(told(start(6)));
+    t.equal(a.starts.check(C, start(6)), 'copied', 'a restart does not help');
+  },
+);
+
+/**
+ * The next `count` starts of a disk. With `confirmed` they meet no peer; without it a peer confirms
+ * each one.
+ */
+function restarts(
+  from: BootRecord,
+  count: number,
+  disk: string,
+  confirmed?: BootRecord,
+): BootRecord[] {
+  let last = from;
+  return Array.from({ length: count }, (_, at) => {
+    last = nextBoot(last, confirmed ?? last, `${disk}${at}`);
+    return last;
+  });
+}
+
+t.test(
+  'an old copy of a disk is rejected however often it restarts, and the original never is',
+  async (t) => {
+    for (const since of [1, 2, 50, 300]) {
+      const { starts } = manager();
+      const seen = restarts(start(3), since, 'original').at(-1) as BootRecord;
+      starts.record(C, seen);
+      const admitted = (all: BootRecord[]): number =>
+        all.filter((each) => starts.check(C, each) === 'ok').length;
+      t.equal(admitted(restarts(start(3), 500, 'copy', start(3))), 0, `copied ${since} starts ago`);
+      const crashLoop = restarts(seen, 500, 'loop', seen);
+      t.equal(admitted(crashLoop), 500);
+      const last = crashLoop.at(-1) as BootRecord;
+      t.same(
+        decodeBoots(encodeBoots(told(last))),
+        told(last),
+        'the history stays within its bound',
+      );
+    }
+    t.equal(decodeBoots(encodeBoots(told(start(MAX_EARLIER_BOOTS + 2)))), null);
+  },
+);
+
+t.test(
+  'a manager that has missed too many starts admits a disk only after a peer has reported it',
+  async (t) => {
+    const { starts } = manager();
+    starts.record(C, start(1));
+    const [within, beyond] = restarts(start(1), MAX_CONFIRMED_BOOTS + 1, 'later').slice(-2) as [
+      BootRecord,
+      BootRecord,
+    ];
+    t.equal(starts.check(C, within), 'ok');
+    t.equal(starts.check(C, beyond), 'unproven');
+    starts.learn(told(beyond));
+    t.equal(starts.check(C, beyond), 'ok');
+  },
+);
+
+t.test(
+  'a copy with a higher start is not trusted because an unaware peer has admitted it',
+  async (t) => {
+    const copy = restarts(start(3), 9, 'copy').at(-1) as BootRecord;
+    for (const [own, reported] of [
+      [start(4), copy],
+      [copy, start(4)],
+    ] as const) {
+      const { starts } = manager();
+      starts.record(C, own);
+      starts.learn(told(reported));
+      t.equal(starts.check(C, copy), 'copied');
+    }
+  },
+);

@@ -1,0 +1,130 @@
+/** The parts of the overview. queue-figures.test.ts has the whole list of alerts in a cluster. */
+import { readFileSync } from 'node:fs';
+import { computeFailureAlerts } from '../../../../src/manager/api/handlers/overview/alerts.js';
+import { utilizationPercent } from '../../../../src/manager/api/handlers/overview/overview.js';
+import { computeServiceAlerts } from '../../../../src/manager/api/handlers/overview/service-alerts.js';
+import { computeUnschedulableAlerts } from '../../../../src/manager/api/handlers/overview/unschedulable-alerts.js';
+import { ALERT_LEVELS } from '../../../../src/model/alert.js';
+import t from '../../../exact-tap.js';
+import { plan } from '../../../support/plan.js';
+import { bare, register, submit } from '../../cluster/helpers.js';
+
+t.test('the documentation lists every code of an alert with its level', async (t) => {
+  const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(/^\| `(\w+)` \| (\w+)/gm);
+  t.same(
+    [...rows].map(([, code, level]) => [code, level]),
+    Object.entries(ALERT_LEVELS),
+  );
+});
+
+t.test('the alert about failures says if its count is incomplete', async (t) => {
+  const hour = { intervalMs: 1, startAt: 0, succeeded: [], failed: [2, 0, 1], cancelled: [] };
+  t.match(
+    [0, 1].flatMap((completeSince) => computeFailureAlerts({ ...hour, completeSince })),
+    [
+      { text: '3 tasks failed in the last hour.' },
+      { text: '3 tasks or more failed in the last hour.' },
+    ],
+  );
+});
+
+t.test('services that need attention are listed worst first', async (t) => {
+  const service = (id: string, healthy: number, fields: object = {}) =>
+    ({
+      id,
+      state: healthy < 2 ? 'degraded' : 'ready',
+      counts: { desired: 2, healthy },
+      blocked: null,
+      rollout: { state: 'complete', failure: null },
+      ...fields,
+    }) as never;
+  const ended = (state: string, at: number) => ({
+    rollout: { state, failure: { at, version: 3, reason: 'exit code 1', instanceId: 'x:1' } },
+  });
+  const ofServices = (...services: never[]): string[] =>
+    computeServiceAlerts(services, 0).map(({ level, text }) => `${level} ${text}`);
+  t.same(
+    ofServices(
+      service('well', 2),
+      service('new', 0, { state: 'updating' }),
+      service('leaving', 0, { state: 'removing', ...ended('failed', 0) }),
+      service('long-ago', 2, ended('rolledBack', -3_600_000)),
+      service('back', 2, ended('rolledBack', -1000)),
+      service('full', 2, { state: 'updating', blocked: 'no room' }),
+      service('short', 1),
+      service('restarted', 2, { state: 'degraded' }),
+      service('broken', 0, ended('failed', -3_600_000)),
+    ),
+    [
+      'bad Service broken has 0 of 2 instances healthy. Version 3 failed: exit code 1',
+      'bad Service restarted has 2 of 2 instances healthy, but an instance was restarted just now: see quorate services restarted.',
+      'bad Service short has 1 of 2 instances healthy: see quorate services short.',
+      'warn Service back has 2 of 2 instances healthy. Version 3 failed and was rolled back: exit code 1',
+      'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
+    ],
+  );
+  const troubled = [
+    service('a', 1),
+    service('b', 2, ended('rolledBack', -1000)),
+    service('c', 2, { blocked: 'no room' }),
+  ];
+  t.same(
+    computeServiceAlerts(troubled, 0).map(({ code, about }) => `${code} ${about}`),
+    ['serviceDegraded services/a', 'rolloutRolledBack services/b', 'serviceBlocked services/c'],
+  );
+  t.same(ofServices(...[...'abcdefg'].map((id) => service(id, 0))).slice(5), [
+    'bad 2 more services need attention: see quorate services.',
+  ]);
+});
+
+t.test('the utilization of a node is the highest of its resources', async (t) => {
+  const node = {
+    used: { cpuMillis: 500, memoryMiB: 900, slots: 0 },
+    capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 },
+  };
+  const devices = { gpu: ['0', '1'] };
+  t.equal(utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
+  t.equal(
+    utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }),
+    100,
+    'the scarcest resource counts',
+  );
+});
+
+t.test('tasks that fit no node, even an empty one, are reported as stuck', async (t) => {
+  const { state, applyAt: apply } = bare();
+  apply(
+    1,
+    register('n', {
+      capabilities: { programs: false, handlers: ['work'] },
+      capacity: { slots: 1 },
+    }),
+  );
+  apply(
+    1,
+    submit('busy'),
+    submit('waits'),
+    submit('large', { resources: { slots: 2 } }),
+    submit('a', { run: { type: 'handler', name: 'gone', input: null } }),
+  );
+  apply(1, submit('b', { run: { type: 'handler', name: 'gone', input: null } }));
+  apply(1, { type: 'assign', pairs: plan(state, 10) });
+  const gone = {
+    subject: 'a',
+    text: '2 tasks of gone cannot run on any node. Start a worker that has the handler gone.',
+  };
+  const large = {
+    about: 'tasks/large',
+    text: /^Task large cannot run on any node. No node is large enough: add a node with at least 2 slots/,
+  };
+  t.match(computeUnschedulableAlerts(state), [gone, large]);
+  apply(
+    1,
+    ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
+  );
+  t.match(computeUnschedulableAlerts(state).slice(3), [
+    { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
+  ]);
+  apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
+  t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');
+});

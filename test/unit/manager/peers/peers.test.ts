@@ -1,0 +1,674 @@
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { connect, createServer, type Server, type Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import fc from 'fast-check';
+import { encodeMessage } from '../../../../raft/codec.js';
+import { logIndex, type ServerId, serverId, term } from '../../../../raft/ids.js';
+import type { Message } from '../../../../raft/message.js';
+import { Members } from '../../../../src/manager/members/members.js';
+import {
+  encodeFrameHeader,
+  FrameReader,
+  type FrameType,
+  PREAMBLE,
+} from '../../../../src/manager/peers/frames.js';
+import {
+  createTcpTransport,
+  type TcpTransport,
+  type TcpTransportOptions,
+} from '../../../../src/manager/peers/peers.js';
+import type { TransportEvents } from '../../../../src/manager/peers/transport.js';
+import type { Endpoint } from '../../../../src/manager/shared/config.js';
+import { PeerStore } from '../../../../storage/peer-book.js';
+import { directoryOf, founded } from '../../../bootstrapped.js';
+import t from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+import { frame, memoryLogger, until } from '../process-helpers.js';
+import { tcpWorld } from './tcp-world.js';
+import { transportContract } from './transport-contract.js';
+
+t.setTimeout(300_000);
+
+const A = serverId(1);
+const B = serverId(2);
+
+const SELF = { clusterId: 'c', addresses: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' } };
+
+transportContract('TCP', tcpWorld);
+
+const noEvents: TransportEvents = {
+  message() {},
+  unreachable() {},
+  refused() {},
+  receiving() {},
+  handoff() {},
+  machineStatus() {},
+  workerHeartbeats() {},
+  snapshot: async () => false,
+};
+const heartbeat = (from: number, to: number): Message => ({
+  type: 'heartbeat',
+  commitTerm: term(0),
+  from: serverId(from),
+  to: serverId(to),
+  term: term(1),
+  commit: logIndex(0),
+  round: 1,
+});
+const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
+const BOOK = { index: 0, text: founded(3).bootstrap.book };
+const HISTORY = ['a', 'b', 'd', 'four', 'five', 'six'];
+const startOf = (number: number, nonce: string) => ({
+  number,
+  nonce,
+  earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
+});
+const HANDSHAKE = {
+  maxVersion: 1,
+  clusterId: 'c',
+  serverId: 2,
+  name: 'm2',
+  start: { number: 5, nonce: 'five' },
+  addresses: { peer: 'm2:7100', api: 'http://m2' },
+  book: BOOK,
+};
+const HELLO = { ...HANDSHAKE, purpose: 'messages', to: 1 };
+/** Only server 2 is reachable, on this loopback port. */
+const reaching = (port: number) =>
+  directoryOf(founded(3, { peer: (id) => (id === 2 ? `127.0.0.1:${port}` : 'nowhere') }));
+
+/** Starts server 1, and collects what it receives. */
+async function server(
+  options: Partial<TcpTransportOptions> = {},
+  events: Partial<TransportEvents> = {},
+): Promise<{
+  transport: TcpTransport;
+  logger: ReturnType<typeof memoryLogger>;
+  messages: Message[];
+}> {
+  const logger = memoryLogger();
+  const messages: Message[] = [];
+  const transport = createTcpTransport({
+    ...SELF,
+    serverId: A,
+    name: 'm1',
+    start: { number: 1, nonce: 'one' },
+    members: directoryOf(founded(3, { peer: () => 'nowhere' })),
+    listen: { host: '127.0.0.1', port: 0 },
+    logger,
+    ...options,
+  });
+  await transport.start({
+    ...noEvents,
+    message: (message) => {
+      messages.push(message);
+    },
+    ...events,
+  });
+  return { transport, logger, messages };
+}
+
+/**
+ * Writes `bytes` to a raw socket. Returns the frames of the response, and whether the peer closed
+ * the connection.
+ */
+class Raw {
+  readonly socket: Socket;
+  readonly frames: { type: FrameType; payload: Uint8Array }[] = [];
+  ended = false;
+  keepalives = 0;
+  readonly #reader = new FrameReader(1 << 20);
+
+  constructor(at: Endpoint | null, bytes: Uint8Array | null = null) {
+    this.socket = connect(at?.port ?? 0, at?.host);
+    this.socket.on('data', (data: Uint8Array) => {
+      this.#reader.push(data, (type, payload) => {
+        // A keepalive can come at any time, even before the response to a hello.
+        if (type === 'keepalive') this.keepalives++;
+        else this.frames.push({ type, payload });
+      });
+    });
+    this.socket.on('error', () => {});
+    this.socket.on('close', () => {
+      this.ended = true;
+    });
+    if (bytes !== null) this.socket.write(bytes);
+  }
+
+  answer(): unknown {
+    return this.frames[0] === undefined
+      ? undefined
+      : {
+          type: this.frames[0].type,
+          ...JSON.parse(Buffer.from(this.frames[0].payload).toString()),
+        };
+  }
+}
+
+t.test(
+  'each handshake rejection has a code, says what to do, is counted, and is logged once',
+  async (t) => {
+    const { transport, logger, messages } = await server();
+    const cases: [string, Uint8Array][] = [
+      ['badMagic', Buffer.from('GET /v1/tasks HTTP/1.1\r\nhost: x\r\n\r\n')],
+      ['version', Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(200)])],
+      // The unpublished builds 0.1.0 to 0.3.0.
+      ['version', Buffer.concat([Buffer.from('QUORATE\x03'), frame('hello', json(HELLO))])],
+      ['version', Buffer.concat([Buffer.from('QUORATE\x02'), frame('hello', json(HELLO))])],
+      [
+        'wrongCluster',
+        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'other' }))]),
+      ],
+      ['wrongServer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, to: 3 }))])],
+      ['unknownPeer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: 9 }))])],
+      [
+        'timelineConflict',
+        Buffer.concat([
+          PREAMBLE,
+          frame(
+            'hello',
+            json({ ...HELLO, book: { index: 9, text: BOOK.text.replace('"test"', '"apart"') } }),
+          ),
+        ]),
+      ],
+      [
+        'staleTimeline',
+        Buffer.concat([
+          PREAMBLE,
+          frame(
+            'hello',
+            json({
+              ...HELLO,
+              book: { index: 9, text: BOOK.text.replace('"number":2', '"number":1') },
+            }),
+          ),
+        ]),
+      ],
+      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: undefined }))])],
+      [
+        'badHello',
+        Buffer.concat([
+          PREAMBLE,
+          frame('hello', json({ ...HELLO, book: { index: 1, text: '[' } })),
+        ]),
+      ],
+      [
+        'badHello',
+        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, addresses: { peer: 'a' } }))]),
+      ],
+      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: '2' }))])],
+      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'a b' }))])],
+      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json([HELLO]))])],
+      ['badHello', Buffer.concat([PREAMBLE, frame('message', ...encodeMessage(heartbeat(2, 1)))])],
+      ['badHello', Buffer.concat([PREAMBLE, frame('hello', Buffer.from('{"purpose'))])],
+    ];
+    const expected = new Map<string, number>();
+    for (const [code, bytes] of cases) {
+      const raw = new Raw(transport.address, bytes);
+      await until(() => raw.ended, `${code}: the connection ends`);
+      t.match(raw.answer(), { type: 'rejection', code, text: /.{10}/ }, code);
+      expected.set(code, (expected.get(code) ?? 0) + 1);
+    }
+    for (const [code, bytes] of [
+      [
+        'frameTooLarge',
+        Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [new Uint8Array(30_000)])]),
+      ],
+      ['frameChecksum', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 1, 7])])],
+      ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
+    ] as [string, Uint8Array][]) {
+      const raw = new Raw(transport.address, bytes);
+      await until(() => raw.ended, `${code}: the connection ends`);
+      t.equal(raw.frames.length, 0, 'no response to garbage');
+      expected.set(code, 1);
+    }
+    t.same(new Map(Object.entries(transport.stats.rejected)), expected, 'counted by reason');
+    for (const code of expected.keys())
+      t.equal(
+        logger.lines.filter((line) => line.fields['code'] === code).length,
+        1,
+        `${code}: logged only once`,
+      );
+    t.equal(messages.length, 0);
+
+    const good = new Raw(
+      transport.address,
+      Buffer.concat([
+        PREAMBLE,
+        frame('hello', json(HELLO)),
+        frame('message', ...encodeMessage(heartbeat(2, 1))),
+      ]),
+    );
+    await until(
+      () => messages.length === 1 && good.frames.length > 0,
+      'after all that, a real peer is taken, its first message too',
+    );
+    t.match(good.answer(), {
+      type: 'welcome',
+      clusterId: 'c',
+      serverId: 1,
+      name: 'm1',
+      start: { number: 1 },
+    });
+    good.socket.destroy();
+    await transport.close();
+  },
+);
+
+t.test(
+  'a peer that impersonates another or sends a malformed message is disconnected',
+  async (t) => {
+    for (const [code, bytes] of [
+      ['wrongSender', frame('message', ...encodeMessage(heartbeat(3, 1)))],
+      ['wrongSender', frame('message', ...encodeMessage(heartbeat(2, 3)))],
+      ['badMessage', frame('message', Buffer.from('nonsense'))],
+      ['badMessage', frame('message')],
+      ['unexpectedFrame', frame('hello', json(HELLO))],
+      ['unexpectedFrame', frame('snapshotChunk', new Uint8Array(4))],
+    ] as [string, Buffer][]) {
+      const { transport, messages } = await server();
+      const raw = new Raw(
+        transport.address,
+        Buffer.concat([
+          PREAMBLE,
+          frame('hello', json(HELLO)),
+          bytes,
+          frame('message', ...encodeMessage(heartbeat(2, 1))),
+        ]),
+      );
+      await until(() => raw.ended, `${code}: the connection ends`);
+      t.same(transport.stats.rejected, { [code]: 1 });
+      t.equal(messages.length, 0, 'nothing after it is read');
+      await transport.close();
+    }
+  },
+);
+
+t.test('random bytes on the peer port do no harm', async (t) => {
+  const { transport, messages } = await server({ limits: { handshakeMs: 300 } });
+  const any = fc.uint8Array({ minLength: 1, maxLength: 400 });
+  await fc.assert(
+    fc.asyncProperty(
+      fc.oneof(
+        any,
+        any.map((tail) => Buffer.concat([PREAMBLE, tail])),
+        any.map((tail) => Buffer.concat([PREAMBLE, frame('hello', tail)])),
+        any.map((tail) => Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), tail])),
+        any.map((tail) =>
+          Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), frame('message', tail)]),
+        ),
+        any.map((tail) =>
+          Buffer.concat([
+            PREAMBLE,
+            frame('hello', json({ ...HELLO, purpose: 'snapshot' })),
+            frame('snapshotStart', tail),
+          ]),
+        ),
+      ),
+      async (bytes) => {
+        const raw = new Raw(transport.address);
+        raw.socket.end(bytes);
+        await until(() => raw.ended, 'the connection ends');
+      },
+    ),
+    { numRuns: Number(process.env['GARBAGE'] ?? 300) },
+  );
+  t.equal(messages.length, 0);
+  const good = new Raw(
+    transport.address,
+    Buffer.concat([
+      PREAMBLE,
+      frame('hello', json(HELLO)),
+      frame('message', ...encodeMessage(heartbeat(2, 1))),
+    ]),
+  );
+  await until(() => messages.length === 1, 'a real peer is still taken');
+  good.socket.destroy();
+  await transport.close();
+});
+
+t.test('connections that send no handshake are closed, and their number is limited', async (t) => {
+  const clock = new ManualClock();
+  const { transport } = await server({ clock, limits: { handshakeMs: 200, maxHandshakes: 5 } });
+  const silent = [...Array(5)].map(() => new Raw(transport.address));
+  const slow = silent[0] as Raw;
+  slow.socket.write(PREAMBLE.subarray(0, 3));
+  await until(() => silent.every((raw) => !raw.socket.connecting), 'five are connected');
+  const sixth = new Raw(transport.address);
+  await until(() => sixth.ended, 'the sixth is refused at once');
+  t.equal(transport.stats.rejected['tooManyHandshakes'], 1);
+  await clock.advance(199);
+  t.equal(transport.stats.rejected['handshakeTimeout'], undefined);
+  t.notOk(slow.ended);
+  await clock.advance(1);
+  await until(() => silent.every((raw) => raw.ended), 'the others after the handshake time');
+  t.equal(transport.stats.rejected['handshakeTimeout'], 5);
+  await transport.close();
+});
+
+t.test('a silent link is closed, even if TCP reports no error', async (t) => {
+  const { transport } = await server({ limits: { keepaliveMs: 20 } });
+  const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+  await until(() => raw.keepalives > 1, 'we hear keepalives');
+  await until(() => raw.ended, 'and are cut off, since we send none');
+  await transport.close();
+
+  let received = 0;
+  const mute: Server = createServer((socket) => {
+    socket.on('error', () => {});
+    socket.on('data', () => {
+      received += 1;
+    });
+    socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(HANDSHAKE))]));
+  });
+  await new Promise<void>((resolve) => {
+    mute.listen(0, '127.0.0.1', resolve);
+  });
+  const port = (mute.address() as { port: number }).port;
+  const lost: ServerId[] = [];
+  const dialler = await server(
+    { members: reaching(port), limits: { keepaliveMs: 20 } },
+    {
+      unreachable: (id) => {
+        lost.push(id);
+      },
+    },
+  );
+  await until(() => dialler.transport.peersConnected === 1, 'linked');
+  await until(() => lost.includes(B), 'the dialler finds out too');
+  t.ok(received > 0);
+  await dialler.transport.close();
+  await new Promise<void>((resolve) => {
+    mute.close(() => resolve());
+  });
+});
+
+/**
+ * The response that server 2 gets for this start. Retries until the connection of its previous
+ * start has closed.
+ */
+async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
+  let reply = '';
+  await until(async () => {
+    const raw = new Raw(
+      transport.address,
+      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(number, nonce) }))]),
+    );
+    await until(() => raw.frames.length > 0, 'an answer');
+    const { type, code } = raw.answer() as { type: string; code?: string };
+    raw.socket.destroy();
+    reply = code ?? type;
+    return reply !== 'stillConnected';
+  }, 'the start before to be gone');
+  return reply;
+}
+
+t.test(
+  'a second process of the same server is rejected while the first is connected (trap A7)',
+  async (t) => {
+    const { transport } = await server();
+    const first = new Raw(
+      transport.address,
+      Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]),
+    );
+    await until(() => first.frames.length === 1, 'the first is in');
+    const second = new Raw(
+      transport.address,
+      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(6, 'six') }))]),
+    );
+    await until(() => second.ended, 'a later start is refused while the first lives');
+    t.match(second.answer(), { type: 'rejection', code: 'stillConnected' });
+    t.notOk(first.ended);
+    first.socket.destroy();
+    t.equal(
+      await responseTo(transport, 6, 'six'),
+      'welcome',
+      'it is accepted once the first is gone',
+    );
+    await transport.close();
+  },
+);
+
+t.test(
+  'a disk that was copied or rolled back is rejected, even after the rejecting manager restarts',
+  async (t) => {
+    const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
+    t.teardown(() => rm(directory, { recursive: true, force: true }));
+    const responses = async (...starts: [number, string][]): Promise<string[]> => {
+      const bootStore = new PeerStore(directory);
+      const { transport } = await server({ bootStore });
+      const list: string[] = [];
+      for (const [number, nonce] of starts) list.push(await responseTo(transport, number, nonce));
+      await transport.close();
+      await bootStore.flush();
+      return list;
+    };
+    t.same(await responses([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
+      'welcome',
+      'welcome',
+      'welcome',
+      'diskRolledBack',
+      'diskCopied',
+      'welcome',
+    ]);
+    t.same(await responses([1, 'a'], [2, 'c'], [3, 'd'], [2, 'b']), [
+      'diskRolledBack',
+      'diskCopied',
+      'welcome',
+      'diskRolledBack',
+    ]);
+    t.same([...new PeerStore(directory).seen], [[B, startOf(3, 'd')]]);
+
+    await writeFile(join(directory, 'peers'), 'dust');
+    t.match(new PeerStore(directory).damage, /peers cannot be read/);
+    t.same(
+      await responses([2, 'b'], [3, 'd'], [2, 'b']),
+      ['welcome', 'welcome', 'diskRolledBack'],
+      'after the file was damaged, tracking starts over',
+    );
+    t.equal(new PeerStore(directory).damage, null);
+
+    const store = new PeerStore(directory, t.threw);
+    store.save(new Map([[B, startOf(4, 'e')]]));
+    t.equal(new PeerStore(directory).seen.get(B)?.number, 4, 'a boot counts before it is synced');
+    store.saveRejection({ code: 'diskCopied', text: 'a copy' });
+    await store.flush();
+    t.ok(new PeerStore(directory).rejection, 'a late sync does not undo a newer write');
+  },
+);
+
+t.test(
+  'managers share the starts that they have seen, so one that was down also disconnects an old copy of a disk',
+  async (t) => {
+    const { transport } = await server();
+    const old = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+    await until(() => old.frames.length === 1, 'it is let in');
+    const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, nonce: 'one' } };
+    const other = new Raw(
+      transport.address,
+      Buffer.concat([
+        PREAMBLE,
+        frame('hello', json(third)),
+        frame('boots', json({ 2: { number: 6, nonce: 'six' } })),
+      ]),
+    );
+    await until(() => old.ended, 'the connection of the old copy to end');
+    t.notOk(other.ended);
+    t.equal(await responseTo(transport, 5, 'five'), 'diskRolledBack');
+    t.equal(await responseTo(transport, 6, 'six'), 'welcome');
+    other.socket.write(frame('boots', json({ 2: { number: 'six' } })));
+    await until(() => other.ended, 'unreadable input closes the connection');
+    await transport.close();
+  },
+);
+
+t.test(
+  'a removed server is told so, and a server of a newer timeline tells an older one to stop',
+  async (t) => {
+    const bookWith = (change: object): string =>
+      JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
+    const overrides: string[] = [];
+    const { transport } = await server({
+      members: new Members(
+        {
+          index: logIndex(9),
+          text: bookWith({
+            nextId: 5,
+            managers: JSON.parse(BOOK.text).managers.filter(
+              (each: { id: number }) => each.id !== 2,
+            ),
+          }),
+        },
+        () => {},
+      ),
+      onRetired: (code) => overrides.push(code),
+    });
+    const sendRequest = async (card: object): Promise<unknown> => {
+      const raw = new Raw(
+        transport.address,
+        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, ...card }))]),
+      );
+      await until(() => raw.ended, 'the connection ends');
+      return raw.answer();
+    };
+    t.match(await sendRequest({}), {
+      code: 'managerRemoved',
+      text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --rejoin/,
+    });
+    t.match(await sendRequest({ name: 'm3' }), {
+      code: 'managerRemoved',
+      text: /its name belongs to another disk/,
+    });
+    t.match(
+      await sendRequest({
+        serverId: 3,
+        book: { index: 1, text: bookWith({ timeline: { number: 1, nonce: 'old' } }) },
+      }),
+      { code: 'staleTimeline' },
+    );
+    for (const [text, code] of [
+      [bookWith({ nextId: 5 }), 'managerRemoved'],
+      [bookWith({ nextId: 5, managers: [] }), 'managerRemoved'],
+      [bookWith({ timeline: { number: 3, nonce: 'new' } }), 'timelineConflict'],
+      ['{}', 'badHello'],
+    ])
+      t.match(await sendRequest({ book: { index: 1e9, text } }), { code }, 'a forged book');
+    t.same(overrides, []);
+    t.match(
+      await sendRequest({
+        serverId: 3,
+        book: { index: 1, text: bookWith({ timeline: { number: 3, nonce: 'new' } }) },
+      }),
+      { code: 'timelineConflict' },
+    );
+    t.same(overrides, ['staleTimeline'], 'this manager has to stop');
+    await transport.close();
+  },
+);
+
+t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', async (t) => {
+  for (const [code, response] of [
+    ['wrongServer', frame('welcome', json({ ...HANDSHAKE, serverId: 3 }))],
+    ['wrongCluster', frame('welcome', json({ ...HANDSHAKE, clusterId: 'd' }))],
+    ['badWelcome', frame('welcome', json({}))],
+    ['badWelcome', frame('welcome', json({ ...HANDSHAKE, start: 1 }))],
+    ['unknownPeer', frame('rejection', json({ code: 'unknownPeer', text: 'who are you' }))],
+    ['frameTooLarge', encodeFrameHeader('welcome', [new Uint8Array(100_000)])],
+  ] as [string, Uint8Array][]) {
+    let dialled = 0;
+    const other = createServer((socket) => {
+      dialled += 1;
+      socket.on('error', () => {}).resume();
+      socket.end(Buffer.concat([PREAMBLE, response]));
+    });
+    await new Promise<void>((resolve) => {
+      other.listen(0, '127.0.0.1', resolve);
+    });
+    const port = (other.address() as { port: number }).port;
+    const { transport, logger } = await server({
+      members: reaching(port),
+      limits: { rejectedBackoffMs: 30, maxBackoffMs: 30 },
+    });
+    await until(() => dialled >= 3, `${code}: dialled again`);
+    t.equal(transport.peersConnected, 0);
+    t.equal(
+      logger.lines.filter((line) => line.fields['code'] === code).length,
+      1,
+      `${code}: logged once`,
+    );
+    await transport.close();
+    await new Promise<void>((resolve) => {
+      other.close(() => resolve());
+    });
+  }
+});
+
+t.test(
+  'a full send queue drops messages, reports the peer as unreachable, and stays within its limit',
+  async (t) => {
+    const sockets: Socket[] = [];
+    const stuck = createServer((socket) => {
+      sockets.push(socket.on('error', () => {}));
+      socket.once('data', () => {
+        socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(HANDSHAKE))]));
+        socket.pause();
+      });
+    });
+    await new Promise<void>((resolve) => {
+      stuck.listen(0, '127.0.0.1', resolve);
+    });
+    const port = (stuck.address() as { port: number }).port;
+    const lost: ServerId[] = [];
+    const { transport } = await server(
+      { members: reaching(port), limits: { maxQueueBytes: 1 << 20 } },
+      {
+        unreachable: (id) => {
+          lost.push(id);
+        },
+      },
+    );
+    await until(() => transport.peersConnected === 1, 'linked');
+    const data = new Uint8Array(256 << 10);
+    const big: Message = {
+      type: 'appendRequest',
+      from: A,
+      to: B,
+      term: term(1),
+      prevIndex: logIndex(0),
+      prevTerm: term(0),
+      commit: logIndex(0),
+      entries: [{ index: logIndex(1), term: term(1), kind: 'command', data }],
+    };
+    for (let at = 0; at < 400; at += 1) {
+      transport.send(big);
+      if (at % 10 === 0) await delay(1);
+    }
+    t.ok(
+      transport.stats.messagesDropped > 300,
+      `dropped ${transport.stats.messagesDropped} of 400`,
+    );
+    t.ok(lost.includes(B));
+    await transport.close();
+    for (const socket of sockets) socket.destroy();
+    await new Promise<void>((resolve) => {
+      stuck.close(() => resolve());
+    });
+  },
+);
+
+t.test('a long message is reported while it arrives', async (t) => {
+  const clock = new ManualClock();
+  const senders: ServerId[] = [];
+  const { transport } = await server({ clock }, { receiving: (from) => senders.push(from) });
+  t.teardown(() => transport.close());
+  const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+  raw.socket.write(encodeFrameHeader('message', [new Uint8Array(32 << 20)]));
+  await until(() => {
+    clock.set(clock.nowMs() + 50);
+    raw.socket.write(new Uint8Array(4000));
+    return senders.length > 0;
+  }, 'a report');
+  t.equal(senders[0], B);
+});

@@ -1,0 +1,148 @@
+/** The peer port over TLS: the transport contract, and which certificates are rejected. */
+import { generateKeyPairSync } from 'node:crypto';
+import { logIndex, serverId, term } from '../../../../raft/ids.js';
+import type { Message } from '../../../../raft/message.js';
+import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
+import { createTcpTransport, type TcpTransport } from '../../../../src/manager/peers/peers.js';
+import type { PeerKeys } from '../../../../src/manager/peers/tls.js';
+import type { CertificateAuthority } from '../../../../src/model/access.js';
+import { systemRandom } from '../../../../src/shared/random.js';
+import { directoryOf, founded } from '../../../bootstrapped.js';
+import t, { type Test } from '../../../exact-tap.js';
+import { freePort, memoryLogger, until } from '../process-helpers.js';
+import { tcpWorld } from './tcp-world.js';
+import { transportContract } from './transport-contract.js';
+
+t.setTimeout(300_000);
+
+const DAY_MS = 86_400_000;
+const ca = createCa(systemRandom, 'c', Date.now(), null);
+const pair = generateKeyPairSync('ec', {
+  namedCurve: 'P-256',
+  publicKeyEncoding: { type: 'spki', format: 'pem' },
+  privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+});
+
+function getKeys(
+  id: number,
+  { by = ca, at = Date.now() }: { readonly by?: CertificateAuthority; readonly at?: number } = {},
+): PeerKeys {
+  const holder = { clusterId: 'c', kind: 'manager', name: String(id), token: '' } as const;
+  const cert = issueCertificate(systemRandom, by, {
+    holder,
+    publicKey: pair.publicKey,
+    hosts: [],
+    nowMs: at,
+  });
+  return { tls: { ca: [by.certificate], cert, key: pair.privateKey }, onChange: () => {} };
+}
+
+transportContract('TLS', () => tcpWorld((id) => getKeys(id)));
+
+/**
+ * Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs
+ * of both.
+ */
+async function tryConnect(
+  t: Test,
+  keys: PeerKeys | null,
+  serverKeys = getKeys(1),
+): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
+  const ports = [await freePort(), await freePort()];
+  const cluster = founded(3, {
+    peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`),
+  });
+  const received: Message[] = [];
+  const loggers = [memoryLogger(), memoryLogger()];
+  const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
+    createTcpTransport({
+      clusterId: 'c',
+      addresses: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
+      serverId: serverId(at + 1),
+      name: `m${at + 1}`,
+      start: { number: 1, nonce: `w${at}` },
+      members: directoryOf(cluster),
+      listen: { host: '127.0.0.1', port: ports[at] as number },
+      keys: own,
+      logger: loggers[at] as ReturnType<typeof memoryLogger>,
+    }),
+  );
+  t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
+  for (const transport of transports)
+    await transport.start({
+      message: (message) => void received.push(message),
+      unreachable() {},
+      refused() {},
+      receiving() {},
+      handoff() {},
+      machineStatus() {},
+      workerHeartbeats() {},
+      snapshot: async () => false,
+    });
+  const message: Message = {
+    type: 'heartbeat',
+    from: serverId(2),
+    to: serverId(1),
+    term: term(1),
+    commit: logIndex(0),
+    commitTerm: term(0),
+    round: 1,
+  };
+  const again = setInterval(() => transports[1]?.send(message), 50);
+  t.teardown(() => clearInterval(again));
+  return { heard: received, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
+}
+
+t.test('a manager with its own certificate is accepted', async (t) => {
+  const { heard: received, logs } = await tryConnect(t, getKeys(2));
+  await until(
+    () => received.length > 0,
+    () => `the message; ${logs()}`,
+  );
+});
+
+t.test('dropping a CA ends the open connections that relied on it', async (t) => {
+  const next = createCa(systemRandom, 'c', Date.now(), ca);
+  const listeners: (() => void)[] = [];
+  const keys = {
+    tls: getKeys(1).tls,
+    onChange: (listener: () => void) => void listeners.push(listener),
+  };
+  const thief = getKeys(2);
+  thief.tls.ca.push(next.certificate);
+  const { heard: received, logs } = await tryConnect(t, thief, keys);
+  await until(() => received.length > 0, 'a message');
+  keys.tls = getKeys(1, { by: next }).tls;
+  for (const listener of listeners) listener();
+  received.length = 0;
+  await until(() => /peer port was rejected \(certificateUntrusted/.test(logs()), logs);
+  t.same(received, []);
+});
+
+for (const [what, keys, code] of [
+  ['the certificate of another server', getKeys(3), /certificateUntrusted.*server id 3/],
+  [
+    'a certificate of another authority',
+    getKeys(2, { by: createCa(systemRandom, 'c', Date.now(), null) }),
+    /certificateUntrusted.*not signed by the CA/,
+  ],
+  [
+    'one that is over its time',
+    getKeys(2, { at: Date.now() - 400 * DAY_MS }),
+    /certificateExpired.*valid from .* to .* here it is/,
+  ],
+  [
+    'one that does not begin yet',
+    getKeys(2, { at: Date.now() + 10 * DAY_MS }),
+    /certificateNotYetValid/,
+  ],
+  ['no TLS at all', null, /noTls/],
+] as const)
+  t.test(`${what}: refused, and the log says so`, async (t) => {
+    const { heard: received, logs } = await tryConnect(t, keys);
+    await until(
+      () => code.test(logs()),
+      () => `${code}; ${logs().slice(0, 2000)}`,
+    );
+    t.same(received, []);
+  });

@@ -1,0 +1,38 @@
+import { execFileSync } from 'node:child_process';
+import { computeHeapCapacity } from '../../../../src/manager/shared/heap-capacity.js';
+import t from '../../../exact-tap.js';
+
+const MEBI = 1 << 20;
+
+t.test(
+  'heaps hold what docs/operations/sizing.md says, whatever the young generation takes',
+  async (t) => {
+    const url = new URL('../../../../src/manager/shared/heap-size.js', import.meta.url);
+    const script = `import("${url}").then((heap) => console.log(String(heap.getOldSpaceBytes())))`;
+    const getCapacityMiB = (NODE_OPTIONS: string, ...flags: string[]): number =>
+      computeHeapCapacity(
+        Number(execFileSync(process.execPath, [...flags, '-e', script], { env: { NODE_OPTIONS } })),
+      ) / MEBI;
+    t.equal(getCapacityMiB('--max-old-space-size=256'), 64);
+    t.equal(getCapacityMiB('--max-old-space-size=1376 --max-semi-space-size=64'), 512);
+    t.equal(getCapacityMiB('--max-old-space-size=256', '--max_old_space_size=2656'), 1024);
+    t.equal(getCapacityMiB('', '--max-heap-size=448', '--max-semi-space-size=64'), 64);
+  },
+);
+
+t.test("a manager's thread holds as large a backlog as its process would", async (t) => {
+  const url = new URL('../../../../src/manager/shared/heap-size.js', import.meta.url);
+  const print = 'console.log(String(heap.getOldSpaceBytes()))';
+  const script = `import("${url}").then((heap) => {
+    ${print};
+    const options = { eval: true, execArgv: [], resourceLimits: heap.prepareThreadHeap() };
+    new worker_threads.Worker('import("${url}").then((heap) => ${print})', options);
+  })`;
+  const measure = (...flags: string[]): number[] =>
+    execFileSync(process.execPath, [...flags, '-e', script], { env: {}, encoding: 'utf8' })
+      .split('\n', 2)
+      .map((bytes) => Number(bytes) / MEBI);
+  const [ofProcess = 1, ofThread = 0] = measure();
+  t.ok(ofThread >= ofProcess, `${ofThread} MiB against ${ofProcess}`);
+  t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);
+});

@@ -1,0 +1,68 @@
+import { ownHeap, trimHeap } from '../../../../src/manager/heap-trim.js';
+import t from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+
+const MIB = 1 << 20;
+
+t.test('the heap is collected once after a load, and only where a pause is harmless', async (t) => {
+  const clock = new ManualClock();
+  const now = { commands: 0, liveMiB: 0, hasPeers: false, heapMiB: 100, oldMiB: 20 };
+  const stop = trimHeap(
+    {
+      commandsApplied: () => now.commands,
+      liveBytes: () => now.liveMiB * MIB,
+      hasPeers: () => now.hasPeers,
+    },
+    clock,
+    {
+      sizeBytes: () => now.heapMiB * MIB,
+      oldBytes: () => now.oldMiB * MIB,
+      collect: async () => {
+        now.oldMiB = 20;
+      },
+      shrink: async () => {
+        now.heapMiB = 30;
+      },
+    },
+  );
+  const heapAfter = async (change: Partial<typeof now>): Promise<number> => {
+    Object.assign(now, change);
+    await clock.advance(5000);
+    return now.heapMiB;
+  };
+  t.equal(await heapAfter({ commands: 1000 }), 100, 'not under load');
+  t.equal(await heapAfter({ hasPeers: true }), 100, 'not after a peer has joined');
+  t.equal(await heapAfter({ hasPeers: false, liveMiB: 170 }), 100, 'not with a huge backlog');
+  t.equal(await heapAfter({ liveMiB: 1, commands: 1010 }), 30);
+  t.equal(await heapAfter({ heapMiB: 40 }), 40, 'not for a small gain');
+  t.equal(await heapAfter({ heapMiB: 50 }), 30);
+  await heapAfter({ commands: 2000, oldMiB: 50 });
+  t.equal(now.oldMiB, 50);
+  await heapAfter({ commands: 3000, oldMiB: 60 });
+  t.equal(now.oldMiB, 20, 'under load, garbage is collected at 32 MiB');
+  await heapAfter({ commands: 4000, oldMiB: 60, liveMiB: 120 });
+  t.equal(now.oldMiB, 60, 'but not with a large backlog');
+  t.equal(await heapAfter({ heapMiB: 60 }), 60, 'whose heap is shrunk only for a larger gain');
+  t.equal(await heapAfter({ heapMiB: 80 }), 30);
+  stop();
+  t.equal(await heapAfter({ heapMiB: 100 }), 100, 'not after the stop');
+});
+
+for (const [method, figure] of [
+  ['collect', 'oldBytes'],
+  ['shrink', 'sizeBytes'],
+] as const)
+  t.test(`${method} lowers ${figure} of the real heap, without a warning`, async (t) => {
+    const warnings: Error[] = [];
+    process.once('warning', (warning) => warnings.push(warning));
+    // A collection alone does not keep the event loop turning.
+    const turning = setInterval(() => {}, 10);
+    t.teardown(() => clearInterval(turning));
+    const arrays = Array.from({ length: 4000 }, () => new Array(1024).fill(0.5));
+    await ownHeap.shrink();
+    const before = ownHeap[figure]();
+    arrays.length = 0;
+    await ownHeap[method]();
+    t.ok(ownHeap[figure]() < before - 24 * MIB);
+    t.same(warnings, []);
+  });

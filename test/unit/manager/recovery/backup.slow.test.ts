@@ -1,0 +1,290 @@
+/** A backup contains everything acknowledged before it was made. An incomplete file is rejected. */
+import { randomBytes } from 'node:crypto';
+import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtemp, readdir, rm } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
+import { download } from '../../../../src/client/http-call.js';
+import { ChecksumVerifier } from '../../../../src/manager/backup/checksum.js';
+import {
+  createBackup,
+  MIN_BYTES_PER_PERIOD,
+  PROGRESS_PERIOD_MS,
+} from '../../../../src/manager/backup/create.js';
+import { openBackup, packBackup, saveBackup } from '../../../../src/manager/backup/file.js';
+import { BACKUP_FORMAT, type BackupHeader } from '../../../../src/manager/backup/header.js';
+import { scheduleBackups } from '../../../../src/manager/backup/schedule.js';
+import type { Replica } from '../../../../src/manager/replica/replica.js';
+import { ChunkReader } from '../../../../storage/snapshots.js';
+import t, { type Test } from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+import { InProcessCluster, tasks } from '../in-process.js';
+import { memoryLogger, until } from '../process-helpers.js';
+
+const HEAD: BackupHeader = {
+  format: BACKUP_FORMAT,
+  clusterVersion: 1,
+  clusterId: 'c',
+  timeline: '1.a',
+  createdAt: 5,
+  createdBy: 'm1',
+  version: '1.2.3',
+  recordVersion: 1,
+  meta: { index: 7, term: 2, configuration: UNKNOWN_CLUSTER } as never,
+  tasks: { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 },
+  tls: false,
+  cas: null,
+};
+
+async function* from<T>(items: readonly T[]): AsyncGenerator<T> {
+  yield* items;
+}
+
+async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const found: T[] = [];
+  for await (const item of items) found.push(item);
+  return found;
+}
+
+async function folder(t: Test): Promise<string> {
+  const directory = await mkdtemp(join(tmpdir(), 'quorate-backup-'));
+  t.teardown(() => rm(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+t.test('a backup file round-trips, and is valid gzip', async (t) => {
+  const file = join(await folder(t), 'b');
+  const chunks = [
+    Buffer.from('one'),
+    Buffer.alloc(700_000, 'x'),
+    Buffer.alloc(0),
+    Buffer.from('\n'),
+  ];
+  const size = await saveBackup(file, packBackup(HEAD, from(chunks)));
+  t.equal(size, statSync(file).size);
+  t.equal(statSync(file).mode & 0o777, 0o600, 'only its owner can read it');
+  const backup = await openBackup(file);
+  t.same(backup.header, HEAD);
+  t.same(await all(backup.chunks()), chunks);
+  t.same(await all(backup.chunks()), chunks, 'it can be read repeatedly');
+  const text = gunzipSync(readFileSync(file)).toString('latin1');
+  t.ok(text.startsWith(`${JSON.stringify(HEAD)}\n`));
+  t.match(text, /sha256 [0-9a-f]{64}\n$/);
+});
+
+t.test('a backup file that is truncated or has a flipped bit is rejected', async (t) => {
+  const directory = await folder(t);
+  const file = join(directory, 'b');
+  await saveBackup(file, packBackup(HEAD, from([Buffer.from('a chunk')])));
+  const whole = readFileSync(file);
+  const holds = (bytes: Uint8Array): boolean => {
+    const check = new ChecksumVerifier();
+    // In chunks, as if read from disk.
+    for (let at = 0; at < bytes.length; at += 100) check.add(bytes.subarray(at, at + 100));
+    return check.isValid();
+  };
+  t.ok(holds(whole));
+  const missed: string[] = [];
+  for (let length = 0; length < whole.length; length += 1)
+    if (holds(whole.subarray(0, length))) missed.push(`cut at ${length}`);
+  for (let bit = 0; bit < whole.length * 8; bit += 1) {
+    const bytes = Buffer.from(whole);
+    bytes[bit >> 3] = (bytes[bit >> 3] as number) ^ (1 << (bit & 7));
+    if (holds(bytes)) missed.push(`bit ${bit}`);
+  }
+  t.same(missed, []);
+  for (const bytes of [whole.subarray(0, -1), Buffer.alloc(0), Buffer.from('no backup')]) {
+    writeFileSync(file, bytes);
+    await t.rejects(openBackup(file), { code: 'backupDamaged' });
+  }
+  await saveBackup(file, packBackup({ ...HEAD, format: BACKUP_FORMAT + 1 }, from([])));
+  await t.rejects(openBackup(file), { code: 'backupFormat', message: /1\.2\.3/ });
+});
+
+t.test('an incomplete backup leaves no file, and the previous file is kept', async (t) => {
+  const directory = await folder(t);
+  const file = join(directory, 'b');
+  await saveBackup(file, packBackup(HEAD, from([])));
+  const before = readFileSync(file);
+  async function* broken(): AsyncGenerator<Uint8Array> {
+    yield Buffer.from('something');
+    throw new Error('the link broke');
+  }
+  await t.rejects(saveBackup(file, packBackup(HEAD, broken())), { message: 'the link broke' });
+  await t.rejects(saveBackup(file, from([before.subarray(0, 50)])), { code: 'backupDamaged' });
+  t.same(await readdir(directory), ['b']);
+  t.same(readFileSync(file), before);
+});
+
+t.test(
+  'the database snapshot is closed at its timeout, even if the reader has stalled',
+  async (t) => {
+    const closed: string[] = [];
+    const clock = new ManualClock();
+    const picture = (name: string) => ({
+      meta: HEAD.meta,
+      get: () => undefined,
+      scan: () => from([]),
+      async *chunks() {
+        try {
+          for (;;) yield randomBytes(60_000);
+        } finally {
+          closed.push(`${name}: what reads`);
+        }
+      },
+      close: async () => void closed.push(name),
+    });
+    const createTestBackup = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
+      const replica = {
+        config: { clusterId: 'c', name: 'm1' },
+        read: async () => {},
+        flush: async () => {},
+        storagePort: { openSnapshot: async () => picture(name) },
+      };
+      return (await createBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[
+        Symbol.asyncIterator
+      ]();
+    };
+    const left = await createTestBackup('left');
+    await left.next();
+    await left.return?.();
+    await until(() => closed.length === 2, 'both are closed');
+    t.same(closed.splice(0), ['left: what reads', 'left']);
+    await createTestBackup('unread');
+    const slow = await createTestBackup('slow');
+    await slow.next();
+    await clock.advance(PROGRESS_PERIOD_MS - 1);
+    t.same(closed, []);
+    await clock.advance(1);
+    await t.rejects(
+      async () => {
+        while ((await slow.next()).done !== true);
+      },
+      { code: 'overloaded', message: /10 minutes/ },
+    );
+    t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
+
+    const large = await createTestBackup('large');
+    for (let bytes = 0; bytes < 1.1 * MIN_BYTES_PER_PERIOD; )
+      bytes += (await large.next()).value.length;
+    await clock.advance(PROGRESS_PERIOD_MS);
+    await large.next();
+    t.notOk(closed.includes('large'), 'a backup that makes progress may take longer');
+    await large.return?.();
+  },
+);
+
+t.test('a backup from any manager contains everything acknowledged before it', async (t) => {
+  const trio = await InProcessCluster.open(t, 3);
+  const directory = await folder(t);
+  await trio.submit(await trio.leads(), tasks('t', 300, 'x'.repeat(1000)));
+  for (const id of [trio.leader as number, trio.follower]) {
+    const response = await download(trio.addressOf(id), 'getBackup', 60_000);
+    if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
+    const file = join(directory, `b${id}`);
+    await saveBackup(file, response.bytes);
+    const { header: head, chunks } = await openBackup(file);
+    t.match(head, {
+      clusterId: trio.at(id).config.clusterId,
+      createdBy: `m${id}`,
+      tasks: { pending: 300 },
+      tls: false,
+    });
+    const reader = new ChunkReader(head.clusterId, head.meta);
+    const keys: string[] = [];
+    for await (const chunk of chunks()) for (const [key] of reader.read(chunk)) keys.push(key);
+    t.ok(reader.complete, 'the state is complete');
+    t.ok(keys.includes('m'));
+  }
+  t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), {
+    kind: 'unreachable',
+    reason: /ECONNREFUSED/,
+  });
+  t.notOk(existsSync(join(directory, 'b1.part')));
+});
+
+t.test(
+  'the leader makes backups on schedule, keeps the newest, and takes existing files into account',
+  async (t) => {
+    const directory = join(await folder(t), 'shared');
+    const clock = new ManualClock();
+    const logger = memoryLogger();
+    const plan = { everyMs: 3_600_000, keep: 2, directory };
+    let fails = false;
+    const replica = {
+      leadership: null as object | null,
+      leader: null,
+      monitor: { listFlags: () => [] },
+      config: { clusterId: 'c', name: 'm1' },
+      read: async () => {
+        if (fails) throw new Error('no majority');
+      },
+      flush: async () => {},
+      storagePort: {
+        openSnapshot: async () => ({
+          meta: HEAD.meta,
+          get: () => undefined,
+          scan: () => from([]),
+          chunks: () => from([Buffer.from('x')]),
+          close: async () => {},
+        }),
+      },
+    };
+    const start = () =>
+      scheduleBackups(
+        { replica: replica as unknown as Replica, clock, version: '1', logger },
+        plan,
+      );
+    const first = start();
+    await clock.advance(60_000);
+    t.notOk(existsSync(directory), 'a follower makes no backups');
+    replica.leadership = {};
+    const names: string[] = [];
+    const times: number[] = [];
+    for (let created = 1; created <= 3; created += 1) {
+      const due = async (): Promise<boolean> => {
+        await clock.advance(10_000);
+        return first.stats.succeeded === created;
+      };
+      await until(due, `backup ${created}`);
+      names.push((await readdir(directory)).sort().at(-1) as string);
+      times.push(first.stats.newestAt as number);
+    }
+    for (const at of [1, 2])
+      t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
+    await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
+    t.same((await readdir(directory)).sort(), names.slice(1));
+    t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
+    t.same((await openBackup(join(directory, names[2] as string))).header.createdBy, 'm1');
+    await first.stop();
+
+    const second = start();
+    await until(() => second.stats.newestAt !== null, 'it has seen them');
+    t.equal(second.stats.succeeded, 0, "a new leader continues the previous leader's schedule");
+    fails = true;
+    // Advance in steps, because the next check is scheduled only after disk I/O.
+    await until(async () => {
+      await clock.advance(60_000);
+      return second.stats.failed > 0;
+    }, 'a failure');
+    t.match(logger.lines.at(-1), { level: 'error', message: /no majority/ });
+    fails = false;
+    await until(async () => {
+      await clock.advance(60_000);
+      return second.stats.succeeded === 1;
+    }, 'it is tried again');
+    await second.stop();
+
+    clock.wallOffsetMs -= 365 * 86_400_000;
+    const third = start();
+    await until(() => third.stats.succeeded === 1, 'a backup after the clock was set back');
+    await third.stop();
+    t.match(
+      (await readdir(directory)).sort()[0],
+      /^c-2022-/,
+      'backups that are dated in the future do not displace it',
+    );
+  },
+);

@@ -1,0 +1,11 @@
+import t from '../../../exact-tap.js';
+import { lostMajority } from './lost-majority.js';
+
+t.setTimeout(1_800_000);
+
+const ROUNDS = Number(process.env['ROUNDS'] ?? '12');
+
+t.test(
+  `recovery from a lost majority works ${ROUNDS} times, with varying survivors and start orders (ROUNDS=50 for more)`,
+  (t) => lostMajority(t, ROUNDS),
+);

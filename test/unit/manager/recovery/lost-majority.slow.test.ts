@@ -1,0 +1,9 @@
+import t from '../../../exact-tap.js';
+import { lostMajority } from './lost-majority.js';
+
+t.setTimeout(300_000);
+
+t.test(
+  "when two of three managers are replaced by empty ones, they wait, and recover restores the survivor's data",
+  (t) => lostMajority(t, 1),
+);

@@ -1,0 +1,70 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Level } from 'level';
+import { encodeFinishedPack, finishedKey } from '../../../../src/cluster/codec/records.js';
+import { FinishedPreload } from '../../../../src/cluster/state/restore.js';
+import type { TaskId } from '../../../../src/model/ids.js';
+import { stateKey } from '../../../../storage/keys.js';
+import { openLevelStorage } from '../../../../storage/level-storage.js';
+import t from '../../../exact-tap.js';
+import { batch, hard, meta, OPTIONS, run } from '../../storage/helpers.js';
+
+const createPack = (first: number) => ({
+  key: finishedKey(first),
+  value: encodeFinishedPack(
+    {
+      first,
+      ids: [`t${first}` as TaskId],
+      states: ['failed'],
+      kinds: ['job'],
+      queues: ['q'],
+      finishedAt: [0],
+      heldUntil: [0],
+      members: [],
+      hashes: [],
+    },
+    Buffer.alloc(600_000),
+  ),
+});
+
+t.test(
+  'an open indexes the finished tasks, but none of a state that it finds damaged',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'quorate-preload-'));
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+    const preload = new FinishedPreload();
+    const open = () =>
+      openLevelStorage({ ...OPTIONS, directory, visitState: () => preload.begin() });
+    const storage = await open();
+    const state = [1, 2, 3, 4, 5].map(createPack);
+    await storage.write(
+      batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1), state, applied: meta(2, 1) }),
+    );
+    await storage.close();
+
+    await (await open()).close();
+    t.equal(preload.take()?.index.size, 5);
+    t.equal(preload.take(), null, 'the index belongs to one state');
+
+    const database = new Level<Uint8Array, Buffer>(join(directory, 'db'), {
+      keyEncoding: 'view',
+      valueEncoding: 'buffer',
+    });
+    const key = stateKey(1, finishedKey(3));
+    await database.put(key, (await database.get(key)).fill(1, 5000, 5001));
+    await database.close();
+    const repaired = await open();
+    await repaired.close();
+    t.match(repaired.recovered.damage, /does not match its checksum/);
+    t.equal(preload.take()?.index.size, 0);
+  },
+);
+
+t.test('a pack of a newer build is left to the restore, which reports it', async (t) => {
+  const preload = new FinishedPreload();
+  const visit = preload.begin();
+  visit(finishedKey(1), Uint8Array.of(99));
+  visit(finishedKey(2), createPack(2).value);
+  t.equal(preload.take(), null);
+});

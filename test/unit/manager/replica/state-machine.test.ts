@@ -1,0 +1,80 @@
+import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.js';
+import type { LogIndex, Term } from '../../../../raft/ids.js';
+import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
+import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
+import type { Storage } from '../../../../storage/storage.js';
+import t from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+import { deferred } from '../../../sim/deferred.js';
+import { submit } from '../../cluster/helpers.js';
+
+const FLUSH_MS = 1000;
+const meta = (index: number, term: number): SnapshotMeta => ({
+  index: index as LogIndex,
+  term: term as Term,
+  configuration: {} as Configuration,
+});
+const tick = (index: number): Entry => ({
+  index: index as LogIndex,
+  term: 1 as Term,
+  kind: 'command',
+  data: encodeBatch({ at: 1000 + index, commands: [{ type: 'tick' }] }),
+});
+
+t.test('the old state is not written during or after the installation of a snapshot', async (t) => {
+  const clock = new ManualClock();
+  const barrier = deferred<void>();
+  const storage = {
+    recovered: { applied: meta(0, 0), base: meta(0, 0), logSizes: [] },
+    getState: () => undefined,
+    scanState: async function* () {
+      // Make loading the new state slow.
+      await barrier.promise;
+      yield* [];
+    },
+  } as unknown as Storage;
+  const machine = new StateMachine(storage, clock, { uint32: () => 0xffff_ffff }, FLUSH_MS, 1);
+  for (let index = 1; index <= 3; index += 1) machine.apply(tick(index), null);
+  await clock.advance(2 * FLUSH_MS);
+  // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in
+  // that batch or later would corrupt the new state.
+  machine.replacing = meta(9, 2);
+  t.equal(machine.takeWrite(), null, 'while the switch is being written');
+  t.equal(machine.takeCompaction(false), null);
+  for (const index of [4, 10]) machine.queued.push(tick(index));
+  const replaced = machine.replace(meta(9, 2));
+  await clock.advance(2 * FLUSH_MS);
+  t.equal(machine.takeWrite(), null, 'while the new state is read');
+  t.equal(machine.takeCompaction(false), null);
+  barrier.resolve();
+  await replaced;
+  t.same(
+    machine.queued.toArray().map((entry) => entry.index),
+    [10],
+    'entries that arrived meanwhile follow the snapshot',
+  );
+  await clock.advance(2 * FLUSH_MS);
+  t.equal(machine.takeWrite(), null, 'changes of the old state are discarded');
+  t.equal(machine.index, 9);
+  machine.apply(tick(10), null);
+  await clock.advance(2 * FLUSH_MS);
+  t.match(machine.takeWrite(), { applied: { index: 10 } }, 'the new state is written as usual');
+});
+
+t.test('a write that has begun reads no texts from the records of a snapshot', async (t) => {
+  // Each slice of the encoding ends after its first packs.
+  let nowMs = 0;
+  const clock = Object.assign(new ManualClock(), { nowMs: () => (nowMs += FLUSH_MS) });
+  const storage = {
+    recovered: { applied: meta(0, 0), base: meta(0, 0), logSizes: [] },
+    getState: () => undefined,
+  } as unknown as Storage;
+  const machine = new StateMachine(storage, clock, { uint32: () => 0 }, FLUSH_MS, 1);
+  const commands = Array.from({ length: 200 }, (_, n) => submit(`t${n}`));
+  machine.apply(tick(1), { at: 1, commands });
+  t.equal(machine.takeWrite(), null);
+  t.equal(machine.encodeSlice(), true);
+  const { dirtyPacks } = machine.state.tasks;
+  machine.replacing = meta(9, 2);
+  t.same([machine.encodeSlice(), machine.state.tasks.dirtyPacks], [false, dirtyPacks]);
+});

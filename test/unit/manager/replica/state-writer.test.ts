@@ -1,0 +1,196 @@
+/** When the state is persisted, and how much of the log can then be compacted. */
+
+import { encodeConfiguration } from '../../../../raft/codec.js';
+import type { EntryKind } from '../../../../raft/entry.js';
+import { logIndex, serverId, term } from '../../../../raft/ids.js';
+import { plainConfiguration } from '../../../../raft/membership.js';
+import { addFinished } from '../../../../src/cluster/state/finished.js';
+import { createState } from '../../../../src/cluster/state/state.js';
+import { StateWriter } from '../../../../src/manager/replica/state-writer.js';
+import t from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+import { seededRandom } from '../../../support/seeded-random.js';
+import { Cluster } from '../../cluster/helpers.js';
+import { VirtualCluster } from '../helpers.js';
+
+t.test(
+  'the persisted state and the base of the log carry the configuration at their index (trap A42)',
+  async (t) => {
+    const clock = new ManualClock();
+    const begin = plainConfiguration([serverId(1)]);
+    const later = plainConfiguration([serverId(2)]);
+    const writer = new StateWriter(clock, seededRandom(1), 1000, 8000, {
+      index: logIndex(0),
+      term: term(0),
+      configuration: begin,
+    });
+    const apply = (from: number, to: number, kind: EntryKind, data: Uint8Array): void => {
+      for (let index = from; index <= to; index += 1)
+        writer.applied({ index: logIndex(index), term: term(1), kind, data });
+    };
+    const write = (index: number) => {
+      writer.writeSoon();
+      const taken = writer.take(createState(), logIndex(index), term(1));
+      if (taken !== null) writer.written(taken);
+      return taken?.applied;
+    };
+    apply(1, 2, 'command', new Uint8Array(936));
+    t.match(write(2), { index: 2, configuration: begin });
+    apply(3, 3, 'configuration', encodeConfiguration(later));
+    t.match(write(3), { index: 3, configuration: later }, 'a configuration alone is written too');
+    apply(4, 10, 'command', new Uint8Array(936));
+    t.match(write(10), { index: 10, configuration: later });
+    t.match(
+      writer.compaction(false),
+      { index: 1, configuration: begin },
+      'an older index has the older configuration',
+    );
+    apply(11, 14, 'command', new Uint8Array(936));
+    write(14);
+    t.match(writer.compaction(false), { index: 6, configuration: later });
+    t.equal(write(14), undefined);
+    writer.replaced({ index: logIndex(20), term: term(1), configuration: begin });
+    apply(21, 21, 'command', new Uint8Array(9));
+    t.match(
+      write(21),
+      { index: 21, configuration: begin },
+      'a snapshot brings its own configuration',
+    );
+  },
+);
+
+t.test(
+  'a growing backlog is persisted in small batches, and a steady flow of short tasks only periodically',
+  async (t) => {
+    const begin = {
+      index: logIndex(0),
+      term: term(0),
+      configuration: plainConfiguration([serverId(1)]),
+    };
+    const due = (alive: number, finished: number): boolean => {
+      const writer = new StateWriter(
+        new ManualClock(),
+        { uint32: () => 0xffff_ffff },
+        1000,
+        8000,
+        begin,
+      );
+      writer.applied({
+        index: logIndex(1),
+        term: term(1),
+        kind: 'command',
+        data: new Uint8Array(1),
+      });
+      const state = createState();
+      state.tasks.dirtyCount = alive;
+      state.finished.dirtyCount = finished;
+      return writer.take(state, logIndex(1), term(1)) !== null;
+    };
+    t.same([due(5900, 0), due(6100, 0)], [false, true]);
+    t.same([due(6100, 2000), due(6100, 4000), due(14_000, 8000)], [true, false, false]);
+    t.same([due(10_000, 15_000), due(14_000, 17_000), due(0, 31_000)], [false, true, true]);
+  },
+);
+
+t.test(
+  'managers that apply the same batches persist at different times, between two thirds of the interval and all of it',
+  async (t) => {
+    const begin = {
+      index: logIndex(0),
+      term: term(0),
+      configuration: plainConfiguration([serverId(1)]),
+    };
+    const due = async (seed: number): Promise<number[]> => {
+      const clock = new ManualClock();
+      const writer = new StateWriter(clock, seededRandom(seed), 900, 8000, begin);
+      const waited: number[] = [];
+      for (let index = 1; index <= 4; index += 1) {
+        writer.applied({
+          index: logIndex(index),
+          term: term(1),
+          kind: 'command',
+          data: new Uint8Array(1),
+        });
+        const sinceMs = clock.nowMs();
+        for (;;) {
+          const taken = writer.take(createState(), logIndex(index), term(1));
+          if (taken !== null) {
+            writer.written(taken);
+            break;
+          }
+          await clock.advance(10);
+        }
+        waited.push(clock.nowMs() - sinceMs);
+      }
+      return waited;
+    };
+    const all = [await due(1), await due(2), await due(3)];
+    for (const ms of all.flat()) t.ok(ms >= 600 && ms <= 900, `${ms}`);
+    for (const at of [0, 1, 2, 3])
+      t.ok(
+        new Set(all.map((one) => one[at])).size > 1,
+        `write ${at}: ${all.map((one) => one[at]).join(', ')} ms`,
+      );
+  },
+);
+
+t.test('a write that is encoded in slices includes the changes made in between', async (t) => {
+  const sim = await VirtualCluster.open({ timing: { flushIntervalMs: 60_000 } });
+  const { leader } = sim;
+  const { state } = leader.replica;
+  const ids = Array.from({ length: 500 }, (_, index) => `t${index}`);
+  await sim.wait(Promise.all(ids.map((id) => sim.submit(leader, { id }))));
+  let nowMs = 0;
+  const slowClock = { ...leader.process.clock, nowMs: () => (nowMs += 20) };
+  const base = {
+    index: logIndex(0),
+    term: term(0),
+    configuration: plainConfiguration([serverId(1)]),
+  };
+  const writer = new StateWriter(slowClock, seededRandom(1), 1, 8000, base);
+  writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array() });
+  t.equal(writer.take(state, logIndex(1), term(1)), null, 'one slice is not enough');
+  for (const id of ids.slice(0, 40))
+    await sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
+  while (writer.encodeSlice(state));
+  const { changes = [] } = writer.take(state, logIndex(1), term(1)) ?? {};
+  const expected = state.tasks.records();
+  const prefix = expected[0]?.key.slice(0, 2) as string;
+  const format = (records: typeof changes) =>
+    records
+      .filter(({ key, value }) => key.startsWith(prefix) && value !== null)
+      .map(({ key, value }) => `${key} ${value}`)
+      .sort();
+  t.same(format(changes), format(expected));
+});
+
+t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peers', async (t) => {
+  const cluster = new Cluster();
+  cluster.register('n1');
+  cluster.submit('a');
+  cluster.place();
+  cluster.report('a', 'succeeded', { output: 'x'.repeat(40_000) });
+  const task = cluster.task('a');
+  const countWrites = (...voters: number[]): number => {
+    const position = { index: logIndex(0), term: term(0) };
+    const configuration = plainConfiguration(voters.map(serverId));
+    const writer = new StateWriter(new ManualClock(), seededRandom(1), 1000, 8000, {
+      ...position,
+      configuration,
+    });
+    const state = createState();
+    let writes = 0;
+    for (let seq = 1; seq <= 60; seq++) {
+      addFinished(state.finished, { ...task, status: { ...task.status, finishedSeq: seq } }, 0);
+      writer.applied({
+        index: logIndex(seq),
+        term: term(1),
+        kind: 'command',
+        data: new Uint8Array(),
+      });
+      if (writer.take(state, logIndex(seq), term(1)) !== null) writes++;
+    }
+    return writes;
+  };
+  t.same([countWrites(1), countWrites(1, 2, 3)], [2, 1]);
+});

@@ -1,0 +1,92 @@
+/** The node of an agent belongs to that agent, whichever token another worker has. */
+
+import type { Caller } from '../../../../src/manager/api/access/roles.js';
+import type { Role } from '../../../../src/model/access.js';
+import type { NodeId } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
+import { ServiceCluster } from '../../services/helpers.js';
+
+const OF_AGENT = {
+  code: 'nodeConflict',
+  message: /belongs to the agent m1/,
+  retryAfterMs: null,
+};
+
+async function open(version: 3 | 4) {
+  const cluster = await ServiceCluster.open([]);
+  await cluster.setVersion({ number: version, release: '0.6.0', next: null });
+  const createCaller = async (id: string, role: Role, more = {}): Promise<Caller> => {
+    const token = { id, name: id, role, hash: id, createdAt: 0, expiresAt: null, ...more };
+    await cluster.sim.wait(cluster.sim.leader.replica.propose([{ type: 'putToken', token }], 1));
+    return { name: id, role, boundTo: null, token: id, authorization: null };
+  };
+  const register = (caller: Caller, id: string, key: string, agent?: boolean) => {
+    const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
+    const body = { id, capacity, incarnation: `${key}.1`, held: [], agent };
+    return cluster.call('registerNode', { body }, { caller });
+  };
+  const agent = await createCaller('agent', 'admin', { manager: 'm1' });
+  const admin = await createCaller('admin', 'admin');
+  const worker = await createCaller('worker', 'worker');
+  return { cluster, createCaller, register, agent, admin, worker };
+}
+
+for (const version of [3, 4] as const)
+  t.test(`no worker gets an agent's node, at cluster version ${version}`, async (t) => {
+    for (const id of ['m1', 'chosen']) {
+      const { cluster, register, agent, admin, worker } = await open(version);
+      const refuseAll = async (when: string) => {
+        for (const caller of [worker, admin, agent])
+          await t.rejects(
+            register(caller, id, 'other', false),
+            OF_AGENT,
+            `${caller.name}, ${when}`,
+          );
+        await t.rejects(register(worker, id, 'other'), OF_AGENT, `a worker of 0.6.0, ${when}`);
+      };
+      await register(agent, id, 'own', true);
+      await refuseAll('while it runs');
+      await cluster.elapse(15_000);
+      t.equal(cluster.state.nodes.get(id as NodeId)?.state, 'lost');
+      await refuseAll('while it is lost');
+      const { session } = await register(agent, id, 'own', true);
+      await cluster.call('leaveNode', { params: { id }, body: { session } }, { caller: agent });
+      await refuseAll('after it has stopped');
+      await t.resolves(register(agent, id, 'newdisk', true));
+      await cluster.call('removeNode', { params: { id } });
+      await t.resolves(register(worker, id, 'other', false), 'an operator has freed the name');
+    }
+  });
+
+t.test('an agent that succeeds a worker owns the name from cluster version 4', async (t) => {
+  for (const [version, owner] of [
+    [3, 'worker'],
+    [4, 'agent'],
+  ] as const) {
+    const { cluster, register, agent, worker } = await open(version);
+    await register(worker, 'chosen', 'earlier', false);
+    await register(agent, 'chosen', 'own', true);
+    t.equal(cluster.state.access.nodeOwners.get('chosen' as NodeId)?.token.id, owner);
+  }
+});
+
+t.test('an agent claims only the node that it serves', async (t) => {
+  const { register, agent, admin, worker } = await open(4);
+  await register(agent, 'chosen', 'own', true);
+  await t.resolves(register(worker, 'm1', 'first', false));
+  await t.resolves(register(admin, 'm1-2', 'second', false));
+});
+
+t.test('a worker does not wait for a name that a connected admin serves', async (t) => {
+  const { cluster, register, admin, worker } = await open(4);
+  const { session } = await register(admin, 'w', 'first', false);
+  await t.rejects(register(worker, 'w', 'second', false), {
+    message: /until it is lost/,
+    retryAfterMs: 1000,
+  });
+  await cluster.sim.watch(cluster.sim.leader, 'w', session);
+  await t.rejects(register(worker, 'w', 'second', false), {
+    message: /another connected worker serves node w/,
+    retryAfterMs: null,
+  });
+});

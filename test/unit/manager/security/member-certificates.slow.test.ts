@@ -1,0 +1,494 @@
+/**
+ * Certificates follow membership: a leader and two followers with TLS, and real workers.
+ * The tests share the cluster.
+ */
+import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { WebSocket } from 'ws';
+import { logIndex } from '../../../../raft/ids.js';
+import { createHttpTransport } from '../../../../src/client/http-call.js';
+import { CLUSTER_NAME, isManager } from '../../../../src/client/trust.js';
+import { formatForwardedCaller } from '../../../../src/manager/api/access/client-certificate.js';
+import { issueCertificate } from '../../../../src/manager/keys/certificates.js';
+import { Keyring, readKeyring } from '../../../../src/manager/keys/keyring.js';
+import type { CertificateAuthority, Role } from '../../../../src/model/access.js';
+import type { RouteName } from '../../../../src/protocol/routes.js';
+import type { Transport } from '../../../../src/protocol/transport.js';
+import { WORKER_CONNECT_PATH } from '../../../../src/protocol/worker-messages.js';
+import { systemClock } from '../../../../src/shared/clock.js';
+import { silentLogger } from '../../../../src/shared/logger.js';
+import { systemRandom as random } from '../../../../src/shared/random.js';
+import { WorkerKeys } from '../../../../src/worker/connection/keys.js';
+import { Worker } from '../../../../src/worker/index.js';
+import t, { type Test } from '../../../exact-tap.js';
+import { containing } from '../../../pattern.js';
+import { InProcessCluster, startTlsCluster } from '../in-process.js';
+import { until } from '../process-helpers.js';
+
+t.setTimeout(300_000);
+
+const DAY_MS = 86_400_000;
+const forge = (role: Role, boundTo: string | null): string =>
+  formatForwardedCaller({ name: 'alice', role, boundTo, token: '', key: '', authorization: null });
+/** The results of a manager's call: other managers may not forward it. */
+const ONLY_DIRECTLY = 'ok,permissionDenied';
+const {
+  root,
+  closing,
+  clusterId,
+  adminToken,
+  admin,
+  managerToken,
+  withToken,
+  joinManager,
+  m1,
+  managers,
+} = await startTlsCluster(t);
+
+const newestCa = (): CertificateAuthority =>
+  m1.replica.state.access.cas.at(-1) as CertificateAuthority;
+const newKey = (): string =>
+  generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({
+    type: 'pkcs8',
+    format: 'pem',
+  }) as string;
+const publicOf = (key: string): string =>
+  createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
+const request = (kind: string, name: string, key = newKey()) => ({
+  kind,
+  name,
+  publicKey: publicOf(key),
+});
+type Keys = { readonly key: string; readonly certificate: string };
+const getKeys = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
+const withKeys = ({ key, certificate: cert }: Keys): Transport =>
+  closing(
+    createHttpTransport({
+      trust: async () => ({
+        ca: [newestCa().certificate],
+        cert,
+        key,
+        servername: CLUSTER_NAME,
+        checkServerIdentity: isManager,
+      }),
+    }),
+  );
+
+/** Returns the distinct results at all three managers: `ok`, or error codes. */
+async function results(
+  call: Transport,
+  route: RouteName,
+  body: unknown = null,
+  authorization: string | null = null,
+): Promise<string> {
+  const codes = new Set<string>();
+  for (const { apiAddress } of managers)
+    await until(async () => {
+      const result = await call.call(apiAddress, route, { params: {}, query: {}, body } as never, {
+        timeoutMs: 30_000,
+        authorization,
+      });
+      if (
+        result.kind === 'unreachable' ||
+        (result.kind === 'rejected' && result.problem.status === 503)
+      )
+        return false;
+      codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
+      return true;
+    }, `a response to ${route}`);
+  return [...codes].sort().join();
+}
+
+async function startWorker(
+  t: Test,
+  nodeId: string,
+  token: string,
+  folder: string,
+): Promise<Worker> {
+  const options = {
+    nodeId,
+    token,
+    dataDir: join(root, folder),
+    labels: { zone: 'prod' },
+    handlers: { noop: async () => null },
+    logger: silentLogger,
+  };
+  const worker = new Worker({ ...options, managers: managers.map(({ apiAddress }) => apiAddress) });
+  t.teardown(() => worker.close());
+  await worker.start();
+  return worker;
+}
+const keysFile = (folder: string): string =>
+  join(
+    root,
+    folder,
+    readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).find((path) =>
+      path.endsWith('keys.json'),
+    ) as string,
+  );
+const workerKeys = (folder: string): Keys =>
+  JSON.parse(readFileSync(keysFile(folder), 'utf8')) as Keys;
+
+/** Waits for the certificate's entry in the audit log, and returns who asked for it. */
+async function requesterOf({ certificate }: Keys): Promise<string | null> {
+  const { serialNumber } = new X509Certificate(certificate);
+  let requester: string | null = null;
+  await until(async () => {
+    for await (const { id, actor } of admin.listAuditEvents({ action: 'issueCertificate' }))
+      if (id.endsWith(serialNumber)) requester = actor;
+    return requester !== null;
+  }, 'an audit entry');
+  return requester;
+}
+
+t.test('only a member obtains the token of its agent', async (t) => {
+  const ask = (call: Transport, manager: string) =>
+    results(call, 'createAgentToken', { manager, secret: 'a'.repeat(40) });
+  t.equal(await ask(withToken(managerToken), 'm2'), 'permissionDenied');
+  t.equal(await ask(withKeys(getKeys('m2')), 'm3'), 'permissionDenied');
+  t.equal(await ask(withToken(adminToken), 'stranger'), 'managerNotFound');
+  t.equal(await ask(withKeys(getKeys('m2')), 'm2'), ONLY_DIRECTLY);
+  const tokens = await admin.tokens.list();
+  t.equal(tokens.filter(({ name }) => name.startsWith('agent-')).length, 1);
+});
+
+t.test('a token obtains no certificate for a stranger, nor for a member', async (t) => {
+  const joinSecret = m1.replica.members.managers[1]?.key;
+  for (const token of [managerToken, adminToken])
+    for (const name of ['99', '1', '2'])
+      t.equal(
+        await results(withToken(token), 'issueCertificate', {
+          ...request('manager', name),
+          joinSecret,
+        }),
+        'certificateUntrusted',
+      );
+});
+
+t.test(
+  'a manager acts neither as a user nor as another manager, and its join is audited',
+  async (t) => {
+    const third = withKeys(getKeys('m3'));
+    for (const header of [
+      forge('admin', null),
+      forge('admin', '3'),
+      forge('manager', null),
+      forge('worker', null),
+    ])
+      t.equal(await results(third, 'whoAmI', null, header), 'tokenInvalid');
+    t.equal(
+      await results(third, 'issueCertificate', request('manager', '2'), forge('manager', '2')),
+      'permissionDenied',
+    );
+    const own = await third.call(
+      m1.apiAddress,
+      'whoAmI',
+      { params: {}, query: {}, body: null },
+      { timeoutMs: 30_000, authorization: forge('manager', '3') },
+    );
+    t.match(JSON.stringify(own), containing('"name":"manager 3"'));
+    const joins = new Set<string>();
+    for await (const { action, id, actor } of admin.listAuditEvents({ actor: 'managers' }))
+      if (action === 'joinCluster') joins.add(`${id} by ${actor}`);
+    t.same([...joins].sort(), ['m2 by managers', 'm3 by managers']);
+  },
+);
+
+t.test('only current members forward and renew', async (t) => {
+  const m4 = await joinManager();
+  await until(
+    () => managers.every(({ replica }) => replica.members.managers.length === 4),
+    'everybody to know m4',
+  );
+  const removed = withKeys(getKeys('m4'));
+  t.equal(await results(removed, 'whoAmI'), ONLY_DIRECTLY);
+  t.equal(await results(removed, 'issueCertificate', request('manager', '4')), ONLY_DIRECTLY);
+  // A member can send any book in its handshake, both before and after the removal.
+  const forged = { index: logIndex(1e9), text: `${m1.replica.members.known.text} ` };
+  for (const { replica } of managers) replica.members.learn(forged);
+  await admin.managers.delete('m4');
+  await m4.stop();
+  await until(
+    () => managers.every(({ replica }) => replica.members.managers.length === 3),
+    'the removal',
+  );
+  for (const { replica } of managers) replica.members.learn(forged);
+  const key = newKey();
+  const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
+  const stranger = withKeys({
+    key,
+    certificate: issueCertificate(random, newestCa(), {
+      holder,
+      publicKey: publicOf(key),
+      hosts: [],
+      nowMs: Date.now(),
+    }),
+  });
+  for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
+    t.equal(await results(call, 'whoAmI'), 'certificateUntrusted');
+    t.equal(
+      await results(call, 'issueCertificate', request('manager', name)),
+      'certificateUntrusted',
+    );
+  }
+});
+
+t.test('workers outlive their expired token, and are revoked by node or by token', async (t) => {
+  const { id, token } = await admin.tokens.create({
+    name: 'brief',
+    role: 'worker',
+    expiresAt: Date.now() + DAY_MS,
+    labels: { zone: 'dmz' },
+  });
+  for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).close();
+  // Expiry deletes the record like this: see node-owners.test.ts.
+  for (const { replica } of managers) replica.state.access.tokens.delete(id);
+  const worker = await startWorker(t, 'a', token, 'a');
+  t.match(await admin.nodes.get('a'), {
+    joinToken: { id, name: 'brief' },
+    labels: { zone: 'dmz' },
+  });
+  await worker.close();
+  t.ok((await admin.tokens.list()).some((each) => each.id === id));
+  for (const [name, revoke] of Object.entries({
+    a: () => admin.nodes.delete('a'),
+    b: () => admin.tokens.revoke(id),
+  })) {
+    const keys = workerKeys(name);
+    const call = withKeys(keys);
+    t.equal(await requesterOf(keys), 'brief');
+    t.equal(await results(call, 'issueCertificate', request('worker', name, keys.key)), 'ok');
+    await revoke();
+    t.equal(
+      await results(call, 'issueCertificate', request('worker', name, keys.key)),
+      'certificateRevoked',
+    );
+  }
+});
+
+t.test('no token takes a living node, and a replaced machine comes back', async (t) => {
+  const { token: ours } = await admin.tokens.create({ name: 'ours', role: 'worker' });
+  const { token: theirs } = await admin.tokens.create({ name: 'theirs', role: 'worker' });
+  const first = await startWorker(t, 'n', ours, 'first');
+  const { incarnation, capacity } = await admin.nodes.get('n');
+  for (const token of [ours, theirs])
+    t.equal(
+      await results(withToken(token), 'issueCertificate', request('worker', 'n')),
+      'nodeConflict',
+    );
+  for (const token of [ours, theirs, managerToken])
+    t.equal(
+      await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
+      'permissionDenied',
+    );
+  t.equal(
+    await results(
+      withToken(theirs),
+      'issueCertificate',
+      request('worker', 'n', workerKeys('first').key),
+    ),
+    'nodeConflict',
+    "another token cannot certify the owner's key",
+  );
+  t.equal(
+    await results(withKeys(workerKeys('first')), 'issueCertificate', request('worker', 'n')),
+    'certificateUntrusted',
+    'a renewal cannot change the key',
+  );
+  t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
+  await first.close();
+  t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
+  t.equal((await startWorker(t, 'n', ours, 'replacement')).nodeId, 'n');
+  t.equal(await results(withKeys(workerKeys('first')), 'whoAmI'), 'certificateRevoked');
+
+  const before = workerKeys('replacement');
+  await admin.nodes.delete('n');
+  await until(
+    async () => (await admin.nodes.list()).some(({ id }) => id === 'n'),
+    'the worker to join again with its token',
+  );
+  t.equal(
+    await results(withKeys(before), 'whoAmI'),
+    'certificateRevoked',
+    'that does not revive its old certificate',
+  );
+});
+
+t.test(
+  'the replacement of a dead worker waits until the node is lost, and keeps its name',
+  async (t) => {
+    const { token } = await admin.tokens.create({ name: 'machines', role: 'worker' });
+    await (await startWorker(t, 'dead', token, 'dead')).close();
+    const registration = {
+      id: 'dead',
+      incarnation: 'dead.1',
+      capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+      held: [],
+    };
+    t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
+    t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
+    const events: string[] = [];
+    for await (const { type, actor } of admin.listAuditEvents({ node: 'dead' }))
+      if (actor === null) events.push(type);
+    t.same(events, ['node.lost']);
+  },
+);
+
+t.test('a name without a node is listed, and lapses if it was never used', async (t) => {
+  const squatter = await admin.tokens.create({ name: 'squatter', role: 'worker' });
+  await results(withToken(squatter.token), 'issueCertificate', request('worker', 'prod-1'));
+  t.match(
+    (await admin.tokens.list()).find(({ id }) => id === squatter.id),
+    { reservedNodes: ['prod-1'] },
+  );
+  const { token } = await admin.tokens.create({ name: 'prod', role: 'worker' });
+  t.equal((await startWorker(t, 'prod-1', token, 'prod')).nodeId, 'prod-1');
+});
+
+t.test("a worker with another cluster's token no longer trusts its stored CA", async (t) => {
+  const { token } = await admin.tokens.create({ name: 'moved', role: 'worker' });
+  await (await startWorker(t, 'moved', token, 'moved')).close();
+  const connect = (token: string | null) => {
+    const keys = new WorkerKeys({ token, nodeId: 'moved', file: keysFile('moved') }, systemClock);
+    return keys.tls(m1.apiAddress).finally(() => keys.close());
+  };
+  const foreign = token.replace(/_[0-9a-f]{8}_/, '_00000000_').replace(/.{32}$/, '0'.repeat(32));
+  await t.rejects(connect(foreign), { code: 'certificateUntrusted' });
+  for (const own of [token, null]) t.equal((await connect(own)).key, workerKeys('moved').key);
+});
+
+t.test('workers that start together under one name all get a node', async (t) => {
+  const { token } = await admin.tokens.create({ name: 'pods', role: 'worker' });
+  const workers = await Promise.all(
+    [1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)),
+  );
+  t.equal(new Set(workers.map(({ nodeId }) => nodeId)).size, 4);
+});
+
+t.test('a worker renews a certificate that is dated in the future, or has expired', async (t) => {
+  const { id, token } = await admin.tokens.create({ name: 'clocks', role: 'worker' });
+  await (await startWorker(t, 'c', token, 'c')).close();
+  for (const days of [10, -400]) {
+    const keys = workerKeys('c');
+    const holder = { clusterId, kind: 'worker', name: 'c', token: id } as const;
+    const certificate = issueCertificate(random, newestCa(), {
+      holder,
+      publicKey: publicOf(keys.key),
+      hosts: [],
+      nowMs: Date.now() + days * DAY_MS,
+    });
+    writeFileSync(keysFile('c'), JSON.stringify({ ...keys, certificate }));
+    await (await startWorker(t, 'c', token, 'c')).close();
+    t.equal(await requesterOf(workerKeys('c')), 'worker c');
+  }
+});
+
+t.test(
+  'a running manager renews its certificate within seconds after its clock is set back',
+  async (t) => {
+    let aheadMs = 10 * DAY_MS;
+    const clock = {
+      ...systemClock,
+      wallMs: () => Date.now() + aheadMs,
+      after: (ms: number, call: () => void) => systemClock.after(ms <= 10_000 ? 1 : ms, call),
+    };
+    const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
+    const options = {
+      directory: join(root, 'ring'),
+      holder,
+      hosts: [],
+      clock,
+      random,
+      logger: silentLogger,
+      requestCertificate: () => Promise.reject(),
+    };
+    const ring = new Keyring(options, { cas: [newestCa()], own: null });
+    t.teardown(() => ring.close());
+    await ring.start();
+    aheadMs = 0;
+    await until(
+      () => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(),
+      'a valid certificate',
+    );
+    t.equal(
+      readKeyring(options.directory)?.unaudited?.length,
+      2,
+      'both wait for the audit log, also across a restart',
+    );
+  },
+);
+
+t.test("managers' certificates are audited, and all managers follow a rotation", async (t) => {
+  const names = ['m1', 'm2', 'm3'];
+  const requesters = () => Promise.all(names.map((name) => requesterOf(getKeys(name))));
+  t.same(await requesters(), ['manager m1', 'managers', 'managers']);
+  const old = withKeys(getKeys('m2'));
+  t.equal(await results(old, 'whoAmI'), ONLY_DIRECTLY);
+  const { publicKey } = new X509Certificate(
+    (await admin.ca.rotate()).certificates.at(-1) as string,
+  );
+  await until(
+    () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
+    'new certificates',
+  );
+  t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
+  await admin.ca.prune({ force: true });
+  await until(
+    () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
+    'the old CA to be dropped',
+  );
+  t.equal(await results(old, 'whoAmI'), 'certificateUntrusted');
+  t.equal(await results(old, 'issueCertificate', request('manager', '2')), 'certificateUntrusted');
+  t.equal(
+    await results(withKeys(getKeys('m2')), 'issueCertificate', request('manager', '2')),
+    ONLY_DIRECTLY,
+    'managers still forward and replicate',
+  );
+});
+
+t.test('a worker that claims a newer timeline without proof stops no manager', async (t) => {
+  const { token } = await admin.tokens.create({ name: 'liars', role: 'worker' });
+  await (await startWorker(t, 'liar', token, 'liar')).close();
+  const keys = workerKeys('liar');
+  const call = withKeys(keys);
+  const body = {
+    id: 'liar',
+    incarnation: 'i',
+    capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+    held: [],
+  };
+  const registered = await call.call(
+    m1.apiAddress,
+    'registerNode',
+    { params: {}, query: {}, body },
+    { timeoutMs: 30_000 },
+  );
+  const current = /"proof":"(.+?)"/.exec(JSON.stringify(registered))?.[1];
+  t.ok(current, 'the worker has the proof of the current timeline');
+  for (const proof of [undefined, '', 'not.valid', current]) {
+    const cluster = { id: clusterId, timeline: '99.x', proof };
+    for (const { apiAddress, replica } of managers) {
+      const socket = new WebSocket(apiAddress.replace('https', 'wss') + WORKER_CONNECT_PATH, {
+        key: keys.key,
+        cert: keys.certificate,
+        rejectUnauthorized: false,
+      });
+      await once(socket, 'open');
+      socket.send(JSON.stringify({ hello: true, cluster }));
+      await once(socket, 'close');
+      t.notOk(replica.isStopping);
+    }
+    t.equal(await results(call, 'registerNode', { ...body, cluster }), 'staleTimeline');
+  }
+  t.equal(await results(call, 'whoAmI'), 'ok');
+});
+
+t.test('the first token is committed together with the CA that it names', async (t) => {
+  const cluster = await InProcessCluster.create(t, 1, { tls: true });
+  await cluster.init();
+  const { replica } = await cluster.start(1);
+  await until(() => replica.state.access.tokens.size > 0, 'the first token');
+  t.equal(replica.state.access.cas.length, 1);
+});

@@ -1,0 +1,400 @@
+import fastify from 'fastify';
+import { createHttpTransport } from '../../../../src/client/http-call.js';
+import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
+import { ANONYMOUS } from '../../../../src/manager/api/access/roles.js';
+import { admitRequests } from '../../../../src/manager/api/http/admission.js';
+import { readConsoleKey } from '../../../../src/manager/keys/console.js';
+import { ROLES, type Role } from '../../../../src/model/access.js';
+import type { RequiredRole } from '../../../../src/model/permissions.js';
+import type { Problem } from '../../../../src/protocol/errors.js';
+import type { Route } from '../../../../src/protocol/routes/route.js';
+import { type RouteName, routes } from '../../../../src/protocol/routes.js';
+import t, { type Test } from '../../../exact-tap.js';
+import { containing } from '../../../pattern.js';
+import { sendRequest } from '../http-helpers.js';
+import { CALL_MS, EMPTY_INPUT, InProcessCluster } from '../in-process.js';
+import { until } from '../process-helpers.js';
+import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
+
+t.setTimeout(300_000);
+
+/**
+ * Returns the code of the authorization rejection, or 'in'. Other errors in the request are
+ * ignored.
+ */
+async function tryConnect(
+  base: string,
+  { method, path }: Pick<Route, 'method' | 'path'>,
+  token: string | null,
+): Promise<string> {
+  const headers: Record<string, string> =
+    token === null ? {} : { authorization: `Bearer ${token}` };
+  const response = await sendRequest(
+    base,
+    method,
+    `${path.replace(':id', 'nobody')}?nonsense=1`,
+    method === 'POST' ? '{"nonsense":1}' : undefined,
+    headers,
+  );
+  const { code } =
+    response.status === 401 || response.status === 403
+      ? (JSON.parse(response.text) as Problem)
+      : { code: 'in' };
+  return code;
+}
+
+interface Fixture {
+  readonly trio: InProcessCluster;
+  readonly leader: string;
+  readonly admin: string;
+  make(
+    role: Role,
+    name?: string,
+    queues?: string[],
+  ): Promise<{ readonly id: string; readonly token: string }>;
+}
+
+async function open(t: Test, count = 1): Promise<Fixture> {
+  const trio = await InProcessCluster.open(t, count, { tokens: true });
+  const id = await trio.leads();
+  const key = readConsoleKey(trio.directoryOf(id));
+  if (key === null) throw new Error('the manager left no key');
+  const call = createHttpTransport({ token: key.token });
+  t.teardown(() => call.close());
+  const make = async (role: Role, name = `a-${role}`, queues?: string[]) => {
+    const created = await call.call(
+      key.address,
+      'createToken',
+      { params: {}, query: {}, body: { name, role, ...(queues && { queues }) } },
+      { timeoutMs: 20_000 },
+    );
+    if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
+    return created.response;
+  };
+  return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
+}
+
+t.test(
+  'every route admits only its roles, and checks for missing and revoked tokens',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const tokens = new Map<Role, string>();
+    for (const role of ROLES) tokens.set(role, (await make(role)).token);
+    const scoped = {
+      operate: (await make('operate', 'team', ['a'])).token,
+      worker: (await make('worker', 'team-workers', ['a'])).token,
+    };
+    const revoked = await make('admin', 'revoked');
+    t.equal(await tryConnect(leader, routes.listTasks, revoked.token), 'in');
+    t.equal(
+      (
+        await sendRequest(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
+          authorization: `Bearer ${admin}`,
+        })
+      ).status,
+      200,
+    );
+    for (const name of Object.keys(routes) as RouteName[]) {
+      const may = ALLOWED_ROLES[name];
+      const open = may === 'anybody';
+      t.equal(
+        await tryConnect(leader, routes[name], null),
+        open ? 'in' : 'tokenMissing',
+        `${name} without a token`,
+      );
+      t.equal(
+        await tryConnect(leader, routes[name], revoked.token),
+        open ? 'in' : 'tokenInvalid',
+        `${name} with a revoked token`,
+      );
+      for (const role of ['operate', 'worker'] as const)
+        t.equal(
+          await tryConnect(leader, routes[name], scoped[role]),
+          open || (may.includes(role) && SCOPED_ROUTES.includes(name)) ? 'in' : 'permissionDenied',
+          `${name} as a scoped ${role}`,
+        );
+      for (const [role, token] of tokens)
+        t.equal(
+          await tryConnect(leader, routes[name], token),
+          open || may.includes(role) ? 'in' : 'permissionDenied',
+          `${name} as ${role}`,
+        );
+    }
+    const detail = async (token?: string): Promise<string> => {
+      const headers: Record<string, string> =
+        token === undefined ? {} : { authorization: `Bearer ${token}` };
+      return (
+        JSON.parse(
+          (await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers)).text,
+        ) as Problem
+      ).detail;
+    };
+    t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
+    t.match(
+      await detail(revoked.token),
+      /quorate tokens reset --data-dir DIR/,
+      'the error tells a locked-out admin what to do',
+    );
+    const plain = { method: 'GET' } as const;
+    for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
+      t.equal(await tryConnect(leader, { ...plain, path }, null), 'in', path);
+    t.equal(await tryConnect(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
+    t.equal(
+      await tryConnect(leader, { ...plain, path: '/metrics' }, scoped.operate),
+      'permissionDenied',
+    );
+    t.equal(
+      await tryConnect(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
+      'in',
+    );
+  },
+);
+
+t.test(
+  'while the cluster is being bootstrapped, the holder of the first token is told to wait, not rejected',
+  async (t) => {
+    const cluster = await InProcessCluster.create(t, 1, { tokens: true });
+    const { adminToken: first } = await cluster.init();
+    const manager = await cluster.start(1);
+    const call = createHttpTransport({ token: first });
+    t.teardown(() => call.close());
+    const rejections = new Set<string>();
+    const isIn = async (): Promise<boolean> => {
+      const result = await call.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, {
+        timeoutMs: CALL_MS,
+      });
+      if (result.kind === 'rejected') rejections.add(result.problem.code);
+      return result.kind === 'ok';
+    };
+    await until(isIn, () => `the first token, not ${[...rejections].join(', ')}`);
+    rejections.delete('noLeader');
+    t.strictSame([...rejections], []);
+  },
+);
+
+t.test('a route without a declared role is for admins only', async (t) => {
+  const app = fastify();
+  const needs: RequiredRole[] = [];
+  const barrier = { admit: ({ role }: { role: RequiredRole }) => needs.push(role) && ANONYMOUS };
+  admitRequests(app, barrier as unknown as Authorizer);
+  app.get('/forgotten', async () => 'ok');
+  await app.inject('/forgotten');
+  await app.inject('/nowhere');
+  t.same(needs, ['admin', 'anybody']);
+});
+
+t.test('malformed, foreign and expired tokens are rejected', async (t) => {
+  const { leader, admin } = await open(t);
+  t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenInvalid');
+  const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
+  t.equal(
+    await tryConnect(leader, routes.listTasks, changed),
+    'tokenInvalid',
+    'the id is known, the secret is wrong',
+  );
+  t.equal(
+    await tryConnect(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
+    'tokenWrongCluster',
+  );
+  const created = await sendRequest(
+    leader,
+    'POST',
+    '/v1/tokens',
+    '{"name":"old","role":"read","expiresAt":5}',
+    { authorization: `Bearer ${admin}` },
+  );
+  t.equal(
+    await tryConnect(
+      leader,
+      routes.listTasks,
+      (JSON.parse(created.text) as { token: string }).token,
+    ),
+    'tokenInvalid',
+  );
+  const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
+    authorization: `Bearer ${admin}`,
+  });
+  t.notMatch(listed.text, containing(admin.slice(-40)), 'the list shows no secrets');
+  t.notMatch(listed.text, /hash/);
+});
+
+t.test(
+  'the submit role allows handlers and the execute role also programs; a rejected task does not affect the rest of its request',
+  async (t) => {
+    const { leader, make } = await open(t);
+    const tasks =
+      '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
+    const errors = async (role: Role): Promise<unknown[]> => {
+      const response = await sendRequest(leader, 'POST', '/v1/tasks/batch', tasks, {
+        authorization: `Bearer ${(await make(role)).token}`,
+      });
+      return (
+        JSON.parse(response.text) as { results: { error: { code: string } | null }[] }
+      ).results.map(({ error }) => error?.code ?? null);
+    };
+    t.same(await errors('submit'), [null, 'permissionDenied']);
+    t.same(await errors('execute'), [null, null]);
+  },
+);
+
+t.test(
+  "a follower accepts a token at once, forwards its holder's identity, and rejects it once it is revoked",
+  async (t) => {
+    const { trio, leader, admin, make } = await open(t, 3);
+    const follower = trio.at(trio.follower).apiAddress;
+    const headers = { authorization: `Bearer ${(await make('submit')).token}` };
+    const submitted = await sendRequest(
+      follower,
+      'POST',
+      '/v1/tasks',
+      '{"id":"a","run":{"type":"handler","name":"x"}}',
+      headers,
+    );
+    t.equal(submitted.status, 200, submitted.text);
+    const fresh = await make('read', 'fresh');
+    t.equal(
+      (
+        await sendRequest(follower, 'GET', '/v1/tasks/a', undefined, {
+          authorization: `Bearer ${fresh.token}`,
+        })
+      ).status,
+      200,
+    );
+    t.equal(
+      (
+        await sendRequest(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
+          authorization: `Bearer ${admin}`,
+        })
+      ).status,
+      200,
+    );
+    await until(
+      async () => (await tryConnect(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
+      'the follower has heard of it',
+    );
+    t.match(await trio.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {
+      kind: 'rejected',
+      problem: { code: 'tokenMissing' },
+    });
+  },
+);
+
+t.test(
+  'a task records its submitter, and env values are shown only to the submitter and to admins',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const [mine, other] = [
+      (await make('execute', 'ann')).token,
+      (await make('execute', 'bob')).token,
+    ];
+    const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
+    const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
+    t.match(await sendRequest(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
+    t.match(
+      JSON.parse((await sendRequest(leader, 'POST', '/v1/tasks', task, as(other))).text),
+      { existing: true },
+      'a repeated submit from another caller is the same task',
+    );
+    t.match(
+      await sendRequest(
+        leader,
+        'POST',
+        '/v1/tasks',
+        '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}',
+        as(other),
+      ),
+      { status: 400 },
+    );
+    for (const path of ['/v1/tasks/a', '/v1/tasks']) {
+      for (const token of [mine, admin])
+        t.match(
+          (await sendRequest(leader, 'GET', path, undefined, as(token))).text,
+          /"PASSWORD":"hunter2".*"submittedBy":"ann"/,
+        );
+      const { text } = await sendRequest(leader, 'GET', path, undefined, as(other));
+      t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
+    }
+    t.notMatch(
+      (await sendRequest(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text,
+      /hunter2/,
+    );
+  },
+);
+
+t.test(
+  'the submit role cannot change programs, containers or their schedules, and revoking a token lists its schedules',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const [submit, execute] = [await make('submit'), await make('execute')];
+    const send = async (token: string, method: string, path: string, body?: object) =>
+      JSON.parse(
+        (
+          await sendRequest(leader, method, `/v1/${path}`, body && JSON.stringify(body), {
+            authorization: `Bearer ${token}`,
+          })
+        ).text,
+      );
+    const handler = { type: 'handler', name: 'x' };
+    for (const run of [
+      { type: 'exec', argv: ['true'] },
+      { type: 'container', image: 'debian' },
+      handler,
+    ]) {
+      const id = run.type;
+      await send(execute.token, 'POST', 'tasks', { id, run, unique: { key: id } });
+      await send(execute.token, 'POST', 'schedules', { id, every: '1h', task: { run } });
+      const snapshot = async () => [
+        await send(admin, 'GET', `tasks/${id}`),
+        await send(admin, 'GET', `schedules/${id}`),
+      ];
+      const before = await snapshot();
+      for (const [code, method, path, body] of [
+        ['permissionDenied', 'POST', `tasks/${id}/cancel`],
+        ['permissionDenied', 'POST', `tasks/${id}/retry`],
+        [undefined, 'POST', 'tasks', { run: handler, unique: { key: id, onConflict: 'replace' } }],
+        ['permissionDenied', 'POST', `schedules/${id}/pause`],
+        ['permissionDenied', 'POST', `schedules/${id}/resume`],
+        ['permissionDenied', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
+        ['permissionDenied', 'DELETE', `schedules/${id}`],
+      ] as const)
+        t.equal(
+          (await send(submit.token, method, path, body)).code,
+          run === handler ? undefined : code,
+          `${id}: ${method} ${path}`,
+        );
+      if (run !== handler) t.strictSame(await snapshot(), before, `${id}: nothing changed`);
+    }
+    await send(submit.token, 'POST', 'schedules', {
+      id: 'other',
+      every: '1h',
+      task: { run: handler },
+    });
+    t.strictSame((await send(admin, 'DELETE', `tokens/${execute.id}`)).schedules, [
+      'container',
+      'exec',
+    ]);
+  },
+);
+
+t.test("an expired token's schedules and env do not pass to a token with its name", async (t) => {
+  const { trio, leader, admin, make } = await open(t);
+  const send = async (token: string, method: string, path: string, body?: object) => {
+    const headers = { authorization: `Bearer ${token}` };
+    return (await sendRequest(leader, method, `/v1/${path}`, JSON.stringify(body), headers)).text;
+  };
+  const old = await make('execute', 'ci');
+  const run = { type: 'exec', argv: ['true'], env: { PASSWORD: 'hunter2' } };
+  await send(old.token, 'POST', 'tasks', { id: 'a', run });
+  t.match(
+    await send(old.token, 'POST', 'schedules', { id: 's', every: '1h', task: { run } }),
+    /hunter2/,
+  );
+  const { tokens } = trio.at(await trio.leads()).replica.state.access;
+  Object.assign(tokens.get(old.id) as object, { expiresAt: 1 });
+  const next = await make('execute', 'ci');
+  for (const path of ['tasks', 'tasks/a', 'schedules', 'schedules/s'])
+    t.match(await send(next.token, 'GET', path), /"PASSWORD":"\(hidden\)"/, path);
+  t.match(await send(old.token, 'GET', 'tasks'), /tokenInvalid/);
+  t.match(await send(admin, 'DELETE', `tokens/${next.id}`), containing('"schedules":[]'));
+  t.match(await send(admin, 'DELETE', `tokens/${old.id}`), containing('"schedules":["s"]'));
+});

@@ -20,7 +20,9 @@ import { packageRoot } from '../support/package-root.js';
 export const FIRST_ID = 0x5150_0000;
 export const ID_COUNT = 65_536;
 
-const PACKAGES = 'systemd,systemd-sysv,dbus,procps,iproute2,openssh-server,libstdc++6,sudo';
+/** The tests write ufw's rules with iptables, because ufw itself would bring Python along. */
+const PACKAGES =
+  'systemd,systemd-sysv,dbus,procps,iproute2,openssh-server,libstdc++6,sudo,needrestart,iptables';
 
 /** These units need a console, the internet, or privileges on the host. */
 const MASKED_UNITS = [

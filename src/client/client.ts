@@ -45,7 +45,10 @@ import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
 
 /** Selects tasks, which must match all given fields. */
 export type TaskFilter<Name extends string = string> = ByHandler<QueryOf<'listTasks'>, Name>;
-/** One page of tasks. Pass `cursor` in the filter for the next; it is null on the last one. */
+/**
+ * One page of tasks. To get the next page, pass its `cursor` in the filter. The cursor is null on
+ * the last page.
+ */
 export type TaskPage = ResponseOf<'listTasks'>;
 /** Selects failed tasks, which must match all given fields. */
 export type FailureFilter<Name extends string = string> = ByHandler<
@@ -54,20 +57,21 @@ export type FailureFilter<Name extends string = string> = ByHandler<
 >;
 /** The result of `getErrorGroups`. */
 export interface ErrorGroupList {
-  /** The largest first. */
+  /** The groups, with the largest group first. */
   readonly groups: ErrorGroup[];
   /** The number of failed tasks in all groups. */
   readonly count: number;
-  /** False if the search ended at `maxTasks`: older failures are not counted. */
+  /** False if the search stopped at `maxTasks`, in which case older failures are not counted. */
   readonly isComplete: boolean;
 }
 
 /**
- * A client of the cluster over a given transport. It finds the leader, repeats calls that failed,
- * and sends concurrent submits in one request. If the cluster rejects a call, the error is a
- * QuorateError with a stable `code`.
+ * A client of the cluster over a given transport. The client finds the leader, repeats calls that
+ * have failed, and combines concurrent submits into one request. If the cluster rejects a call, the
+ * error is a QuorateError with a stable `code`.
  *
- * Calls on tasks are its own methods. Every other resource is a field, such as `client.queues`.
+ * The calls for tasks are methods of the client itself. The calls for every other resource are
+ * grouped in a field, such as `client.queues`.
  */
 export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** The settings, counts and pauses of queues. */
@@ -78,7 +82,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly workflows: WorkflowsApi<Run>;
   /** Programs and containers that are kept running. */
   readonly services: ServicesApi;
-  /** The services, schedules and volumes of each manifest with a name. */
+  /** Applications. Each owns the services, schedules and volumes of a manifest that has a name. */
   readonly applications: ApplicationsApi;
   /** Named directories whose data outlives a task. */
   readonly volumes: VolumesApi;
@@ -101,8 +105,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly #waiter: TaskWaiter;
 
   /**
-   * With `waitsEndInOutage`, which the command line sets, a wait throws like any other call when no
-   * manager has responded for `requestTimeout`.
+   * If `waitsEndInOutage` is set, a wait throws like any other call when no manager has responded
+   * for `requestTimeout`. The command line uses this option.
    */
   constructor(options: ClientOptions, { waitsEndInOutage = false } = {}) {
     const caller = new Caller(options);
@@ -125,14 +129,17 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
-   * its own outcome.
+   * Submits one task, and resolves when the task is committed. Concurrent calls share a request,
+   * but each call has its own outcome.
    */
   submit(task: TaskWithId<Run>): Promise<SubmitResult> {
     return this.submitOne(task, false);
   }
 
-  /** With `awaitsResult`, the response may be held briefly, and then have the task's `result`. */
+  /**
+   * With `awaitsResult`, the manager may delay its response briefly, so that the response can
+   * include the `result` of a task that finishes quickly.
+   */
   protected submitOne(
     task: TaskWithId<Run>,
     awaitsResult: boolean,
@@ -248,12 +255,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * One page of matching tasks, for a caller that keeps the cursor itself. A page has `limit` tasks
-   * (1 to 1000, default 100) unless it is the last.
+   * Returns one page of matching tasks, for callers that keep the cursor themselves. Every page but
+   * the last has `limit` tasks (1 to 1000, default 100).
    */
   async getTaskPage(filter: TaskFilter<Name> = {}): Promise<TaskPage> {
     const { limit = 100 } = filter;
-    // By id, because a task that finishes between two requests is found twice.
+    // Collect the tasks by id, because a task that finishes between two requests is found twice.
     const found = new Map<string, TaskView>();
     let page = await this.scanTasks({ ...filter, limit });
     for (;;) {
@@ -513,9 +520,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Deletes tasks that finished more than `olderThan` ago (`'7d'`, or milliseconds), with their
-   * results. `purged` is their number; repeat the call while `more` is true. Needs the role
-   * operate.
+   * Deletes the tasks that finished more than `olderThan` ago (such as `'7d'`, or a number of
+   * milliseconds), together with their results. The response has the number of deleted tasks in
+   * `purged`. Repeat the call for as long as `more` is true. The token needs the role `operate`.
    */
   purgeTasks(
     olderThan: number | string,
@@ -550,8 +557,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The event log, newest first. `since` is in milliseconds since 1970. Only admins
-   * see changes of tokens and CAs.
+   * Lists the events in the event log, newest first. `since` is in milliseconds since 1970. Only
+   * admins can see changes to tokens and CAs.
    *
    * @throws QuorateError invalidRequest for an unknown `type` or `action`.
    */
@@ -567,7 +574,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * While the client is searching for a leader, the last status of each manager. Otherwise null.
+   * The last known status of each manager while the client is searching for a leader. At other
+   * times this is null.
    */
   get withoutLeader(): string | null {
     return this.caller.context.managers.searching ? this.caller.context.managers.summary() : null;
@@ -597,7 +605,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 }
 
-/** A query leaves out a field without a value, and would then select more tasks than were meant. */
+/**
+ * Rejects a filter that is empty, or that has a field without a value. Such a field would be left
+ * out of the query, so the filter would match more tasks than the caller meant.
+ */
 function requireValues<Filter extends object>(owner: string, filter: Filter): Filter {
   const entries = Object.entries(filter ?? {});
   const missing = entries.length === 0 ? 'the filter' : entries.find(([, is]) => is == null)?.[0];

@@ -27,21 +27,22 @@ import type { ClusterVersion } from './versions.js';
 import type { VolumeRef } from './volume.js';
 
 /**
- * A change of the cluster in the log. One log entry has a CommandBatch. `apply` checks each
- * command against the current state: one that does not fit any more gets an outcome, never an
- * error.
+ * A change to the cluster, as it is written to the log. Each log entry holds one CommandBatch.
+ * `apply` checks every command against the current state. If a command is no longer possible,
+ * `apply` returns an outcome that says so, and never throws.
  *
- * `actor` is the caller, for the event log (event.ts), or absent if the managers decided
- * it. A submit has the caller in its task, and a report comes from the worker of its node.
+ * `actor` names the caller in the event log (event.ts), and is absent if the managers made the
+ * decision themselves. A submit records its caller in the task instead, and a report always comes
+ * from the worker of its node.
  *
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
- * `scope` has the queues to which the caller is limited.
+ * `scope` lists the queues to which the caller is limited.
  */
 export type Command = CommandBody & Restrictions & { readonly actor?: string };
 
 type CommandBody =
   | { readonly type: 'submit'; readonly task: FullSpec }
-  /** With `force`, the task ends at once, even if its code still runs, unless it is exclusive. */
+  /** With `force`, a task that is not exclusive ends at once, even if its code is still running. */
   | {
       readonly type: 'cancel';
       readonly taskId: TaskId;
@@ -49,9 +50,9 @@ type CommandBody =
       readonly force?: true;
     }
   /**
-   * Retries a task that failed or was cancelled, or ends the backoff of a pending one. With
-   * `dependents`, the members that have succeeded behind an allowed failure run again too. With
-   * `fresh`, the task loses its history.
+   * Retries a task that has failed or was cancelled, or ends the backoff of a pending task. With
+   * `dependents`, the members that succeeded after an allowed failure of this task run again too.
+   * With `fresh`, the task loses its history.
    */
   | {
       readonly type: 'retry';
@@ -64,20 +65,25 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly name: string;
       readonly payload: SerializedValue;
-      /** A repeat with the same id and name changes nothing. */
+      /** Sending a signal again with the same request id and name changes nothing. */
       readonly requestId?: string;
     }
   /** Ends the sleep with this name now. */
   | { readonly type: 'wake'; readonly taskId: TaskId; readonly name: string }
-  /** Stops or allows new starts of this queue; null means all jobs. Running tasks continue. */
+  /**
+   * Pauses or resumes the start of tasks in a queue, or of all jobs if `queue` is null. Running
+   * tasks continue.
+   */
   | {
       readonly type: 'pause';
       readonly queue: string | null;
-      /** Only with null: services start nothing either. */
+      /** Only if `queue` is null: services do not start new instances either. */
       readonly includesServices?: true;
     }
   | { readonly type: 'resume'; readonly queue: string | null; readonly after?: TaskId }
-  /** Patches the queue's current settings if `merge` is set, else the default settings. */
+  /**
+   * With `merge`, the patch is applied to the queue's current settings, and otherwise to defaults.
+   */
   | {
       readonly type: 'upsertQueue';
       readonly name: string;
@@ -90,11 +96,13 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly incarnation: string;
       readonly held: readonly LocalAttempt[];
-      /** When all managers were last down, if the leader is the first since then. */
+      /** The time of the last outage of all managers, if this is the first leader since then. */
       readonly outageAt?: ClusterTime;
-      /** Set on a reconnect, so that the worker does not take the node from a newer one. */
+      /**
+       * Set on a reconnect, so that an old worker cannot take the node back from a newer worker.
+       */
       readonly session?: Session;
-      /** Must own the node. Absent if the caller may act for any node. */
+      /** The caller's credential, which must own the node. Absent if it may act for any node. */
       readonly credential?: WorkerCredential;
     })
   | {
@@ -119,12 +127,15 @@ type CommandBody =
       readonly nodeId: NodeId;
       readonly session: Session;
       readonly reason: string;
-      /** Its instances are known to have ended too. */
+      /** Set if the node's instances are known to have stopped too. */
       readonly endsInstances?: true;
     }
-  /** With a session: only if still lost under it. Without: also revokes name and certificates. */
+  /**
+   * With `session`, the node is removed only if it is still lost and has that session. Without
+   * `session`, the node's name and certificates are revoked too.
+   */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
-  /** Stops these attempts, all or none, so that the pending task can start on their node. */
+  /** Stops all of the victims or none of them, so that the pending task can start on their node. */
   | {
       readonly type: 'preempt';
       readonly taskId: TaskId;
@@ -134,7 +145,7 @@ type CommandBody =
     }
   /** Marks an attempt as stuck: it should have stopped, and its worker has not reported that. */
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
-  /** Ends an exclusive attempt whose lease was revoked, and has run out since. */
+  /** Ends an exclusive attempt that was taken off its node, now that its lease has run out. */
   | { readonly type: 'expireLease'; readonly taskId: TaskId; readonly epoch: Epoch }
   /** Notes that every lease from an earlier timeline has run out. */
   | { readonly type: 'expireOldLeases' }
@@ -148,7 +159,7 @@ type CommandBody =
       readonly seqs?: readonly number[];
       readonly retryWindowMs?: number;
     }
-  /** The same for one finished task. */
+  /** Like `purge`, but for a single finished task. */
   | { readonly type: 'deleteTask'; readonly taskId: TaskId; readonly retryWindowMs: number }
   /** Changes a pending task. `runAt` also replaces its delay and backoff; 0 means now. */
   | {
@@ -156,7 +167,7 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly priority?: number;
       readonly runAt?: ClusterTime;
-      /** The `correctedMs` of the clock when `runAt` was converted. Absent means the present one. */
+      /** The clock's `correctedMs` when `runAt` was converted. Absent means the current value. */
       readonly correctedMs?: number;
     }
   /** `dueAt` is the first due time, or null if the schedule already has this trigger. */
@@ -165,11 +176,11 @@ type CommandBody =
       readonly schedule: ScheduleSpec;
       readonly dueAt: number | null;
     }
-  /** With a revision, only if the schedule has not changed since. */
+  /** If `revision` is given, the schedule is removed only if it has not changed since then. */
   | { readonly type: 'removeSchedule'; readonly id: ScheduleId; readonly revision?: Revision }
   | { readonly type: 'pauseSchedule'; readonly id: ScheduleId }
   | { readonly type: 'resumeSchedule'; readonly id: ScheduleId }
-  /** Submits a task outside of the due times. */
+  /** Submits the schedule's task now, in addition to its regular runs. */
   | { readonly type: 'triggerSchedule'; readonly id: ScheduleId; readonly taskId: TaskId }
   /** Submits the first of the schedule's `waitingRuns`. */
   | { readonly type: 'catchUpSchedule'; readonly id: ScheduleId; readonly run: ScheduledRun }
@@ -199,14 +210,14 @@ type CommandBody =
       readonly requestId: string;
     }
   | { readonly type: 'removeService'; readonly id: string }
-  /** Only if the service still has this revision. */
+  /** The change is applied only if the service still has this revision. */
   | {
       readonly type: 'reconcileService';
       readonly id: string;
       readonly revision: Revision;
       readonly change: ServiceChange;
     }
-  /** `id` is the name of the volume. `isPinned`: a user has chosen the node. */
+  /** `id` is the name of the volume. `isPinned` is true if a user has chosen the node. */
   | {
       readonly type: 'createVolume';
       readonly id: string;
@@ -231,7 +242,10 @@ type CommandBody =
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
   | { readonly type: 'logout'; readonly tokenId: string; readonly hash: string }
-  /** `id` is KIND/NAME/SERIAL. `renewsKey` authenticated the request; null if a token did. */
+  /**
+   * `id` is KIND/NAME/SERIAL. `renewsKey` is the key that authenticated the request, or null if the
+   * request used a token.
+   */
   | {
       readonly type: 'issueCertificate';
       readonly id: string;
@@ -246,19 +260,24 @@ type CommandBody =
   | { readonly type: 'pruneCa' }
   /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
-  /** Records a change of something that is not in this state, such as a manager. */
+  /**
+   * Adds an event for a change that happened outside this state, such as a change of the managers.
+   */
   | {
       readonly type: 'note';
       readonly action: string;
       readonly kind: string;
       readonly id: string;
-      /** For a command in an instance. `command` is the JSON of its words. */
+      /** Set if a user ran a command in an instance. `command` holds its arguments as JSON. */
       readonly exec?: { readonly command: string; readonly queue: string; readonly nodeId: string };
     }
-  /** Continues from an older state, without reusing the epochs and sessions issued since. */
+  /**
+   * Continues from an older state, such as a backup. The epochs and sessions that were issued after
+   * that state are not used again.
+   */
   | {
       readonly type: 'beginTimeline';
-      /** The id of the backup's cluster, if this one has another. */
+      /** The id of the cluster that made the backup, if it differs from this cluster's id. */
       readonly restoredFrom?: string;
     }
   /** Corrects the date (dates.ts). */
@@ -268,7 +287,9 @@ type CommandBody =
   /** Makes a version take effect. A build that does not support it stops here. */
   | { readonly type: 'setVersion'; readonly number: number; readonly release: string }
   | { readonly type: 'updateSettings'; readonly settings: Partial<ClusterSettings> }
-  /** Changes nothing. Each manager hashes its state after this batch, and they compare. */
+  /**
+   * Changes nothing. Each manager hashes its state after this batch, and the hashes are compared.
+   */
   | { readonly type: 'verify' }
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
@@ -280,20 +301,23 @@ export interface AssignedPair {
   readonly prefetched?: true;
 }
 
-/** Stores a file whole or not at all. */
+/** Stores everything that a manifest file defines, or nothing if any part is rejected. */
 interface ApplyManifest {
   readonly type: 'applyManifest';
-  /** The name of the file, or empty. */
+  /** The application's name from the file, or empty if the file has no name. */
   readonly application: string;
-  /** All that the file defines, changed or not. Each part has the caller's name and restrictions. */
+  /**
+   * Everything that the file defines, whether or not it has changed. Each part carries the caller's
+   * name and restrictions.
+   */
   readonly parts: readonly ManifestPart[];
-  /** What the application may take over if it has no owner, such as `volume data`. */
+  /** The things without an owner that the application may take over, such as `volume data`. */
   readonly adopts: readonly string[];
   /** Set if the whole application runs on one node. */
   readonly singleNode?: true;
-  /** Whether it may change a service with a volume that another file without a name has applied. */
+  /** Whether the file may change a service with a volume that another unnamed file has applied. */
   readonly replace: boolean;
-  /** The ids of the secrets that it declares. Each must have a value. */
+  /** The ids of the secrets that the file declares. Each of these secrets must have a value. */
   readonly secrets?: readonly string[];
   readonly registries?: readonly RegistryChange[];
 }
@@ -333,11 +357,13 @@ export type ReportItem =
       readonly epoch: Epoch;
       readonly state: 'running';
       readonly progress: Progress | null;
-      /** Set if the code runs beyond its stop timeout: the output so far. */
+      /** Set if the code is still running after its stop timeout. It holds the output so far. */
       readonly stuck?: AttemptResult;
-      /** For an instance of a service. Ignored beside `stuck`. */
+      /** The status of a service's instance. It is ignored if `stuck` is set. */
       readonly instance?: InstanceStatus;
-      /** Comes without the other fields. */
+      /**
+       * A write to the task's history. An item with a write has none of the other optional fields.
+       */
       readonly write?: HistoryWrite<TaskTemplate>;
     }
   | ({
@@ -345,29 +371,38 @@ export type ReportItem =
       readonly epoch: Epoch;
       readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
       readonly result: AttemptResult;
-      /** With `released`: the task is suspended until its history is longer than this. */
+      /** Only with `released`: suspends the task until its history grows beyond a given length. */
       readonly suspend?: SuspendRequest;
-      /** With `suspend`: its next place in its queue, as the leader chose it. Default: the last. */
+      /**
+       * Only with `suspend`: the task's next place in its queue, which the leader has chosen. By
+       * default, the task goes to the back.
+       */
       readonly place?: number;
     } & RetryHints);
 
-/** superseded: the worker must stop the attempt. unknown: the node never had it. */
+/**
+ * After `superseded`, the worker must stop the attempt. `unknown` means that the attempt was never
+ * assigned to this node.
+ */
 export type ReportVerdict = 'accepted' | 'unknown' | WriteRefusal['verdict'];
-/** Why a write to a history was not stored. After stateFull, the attempt sends it again. */
+/** Why a write to a history was not stored. After `stateFull`, the worker sends the write again. */
 export interface WriteRefusal {
   readonly verdict: 'superseded' | 'stateFull' | 'tooLarge' | 'childRefused';
   readonly error?: string;
 }
-/** The length of a history after a write, and the `error` of its refusal. */
+/** The length of a task's history after a write. `error` is set if the write was refused. */
 export interface WriteReceipt {
   readonly epoch: number;
   readonly length: number;
   readonly error?: string;
 }
-/** tooLarge: for the task's history. tooMany: for its unused signals. */
+/**
+ * `tooLarge` means that the signal does not fit into the task's history, and `tooMany` that the
+ * task has too many unused signals.
+ */
 export type SignalRefusal = 'noHandler' | 'tooLarge' | 'tooMany' | 'stateFull';
 
-/** The state in which an accepted outcome has left its task. pending: it runs again. */
+/** The state of a task after its attempt was reported. A `pending` task will run again. */
 export interface ReportDecision {
   readonly epoch: Epoch;
   readonly state: 'pending' | 'failed' | 'cancelled';
@@ -381,7 +416,7 @@ export type Outcome =
       readonly state: TaskState;
       readonly revision: Revision;
     }
-  /** The submit was ignored: task `taskId` has the same id or the same unique key. */
+  /** The submit was ignored, because the task `taskId` has the same id or the same unique key. */
   | {
       readonly code: 'existing';
       readonly taskId: TaskId;
@@ -392,7 +427,9 @@ export type Outcome =
       readonly code: 'taskConflict';
       readonly taskId: TaskId;
       readonly isDeleted?: true;
-      /** Only the bytes of the input differ from those of the task submitted at this revision. */
+      /**
+       * Set if only the input's bytes differ. This is the revision of the existing task's submit.
+       */
       readonly otherInputAt?: Revision;
     }
   /** Task `holder` has the unique key. */
@@ -413,7 +450,7 @@ export type Outcome =
   | {
       readonly code: 'reported';
       readonly verdicts: readonly ReportVerdict[];
-      /** Without the tasks that succeeded. Absent if there are no others. */
+      /** Tasks that succeeded are left out. The field is absent if the list would be empty. */
       readonly decisions?: readonly ReportDecision[];
       readonly writes?: readonly WriteReceipt[];
       readonly revision: Revision;
@@ -427,7 +464,7 @@ export type Outcome =
   | { readonly code: 'taskNotPending'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
-  /** Its workflow, or its order among other tasks, does not allow a retry. */
+  /** The task cannot be retried, because of its workflow or its order among other tasks. */
   | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
   | {
       readonly code: 'signalRejected';
@@ -435,14 +472,19 @@ export type Outcome =
       readonly reason: SignalRefusal;
     }
   | { readonly code: 'notSleeping'; readonly taskId: TaskId; readonly name: string }
-  /** The queue cannot become `ordered` while that many of its grouped tasks wait for others. */
+  /**
+   * The queue cannot become `ordered`, because `waiting` tasks in its groups wait for other tasks.
+   */
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }
   | { readonly code: 'tooManyGroupLimits'; readonly queue: string }
   | { readonly code: 'haltNeedsOrder'; readonly queue: string }
   | { readonly code: 'tooManyQueues'; readonly queue: string }
   | { readonly code: 'queueFull'; readonly queue: string; readonly maxPending: number }
-  /** A `handlersOnly` command targets a task or schedule that runs a program or container, or `usesSecret`. */
+  /**
+   * A caller with `handlersOnly` tried to change a task or schedule that runs a program or a
+   * container, or that uses a secret (`usesSecret`).
+   */
   | {
       readonly code: 'permissionDenied';
       readonly kind: 'task' | 'schedule';
@@ -458,7 +500,7 @@ export type Outcome =
       readonly usedBytes: number;
       readonly neededBytes: number;
       readonly limitBytes: number;
-      /** Set if `limitBytes` is the lower limit of this queue, which holds over half of the state. */
+      /** Set if the queue takes up over half of the state, and `limitBytes` is its lower limit. */
       readonly queue?: string;
     }
   | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
@@ -477,17 +519,17 @@ export type Outcome =
   | { readonly code: 'secretNotFound'; readonly id: string }
   | { readonly code: 'secretUnset'; readonly id: string }
   | { readonly code: 'secretConflict'; readonly id: string; readonly reason: string }
-  /** It belongs to another application or file. */
+  /** The thing that the command would change belongs to another application or file. */
   | {
       readonly code: 'ownerConflict';
       readonly kind: OwnedKind;
       readonly id: string;
       readonly reason: string;
     }
-  /** No part of the file was stored, because of the one at `position`. */
+  /** Nothing from the file was stored, because the part at `position` was rejected. */
   | { readonly code: 'manifestRejected'; readonly position: number; readonly rejection: Rejection }
   | { readonly code: 'tokenNotFound'; readonly id: string }
-  /** No other admin token would be left that is valid for a day. */
+  /** The command would leave no admin token that is valid for at least another day. */
   | { readonly code: 'lastAdmin'; readonly name: string }
   | { readonly code: 'tokenNameConflict'; readonly name: string }
   | { readonly code: 'tooManyTokens' }
@@ -498,7 +540,10 @@ export type Success = Extract<Outcome, { readonly revision: Revision }>;
 /** The outcome of a command that changed nothing. */
 export type Rejection = Exclude<Outcome, Success | { readonly code: 'assigned' }>;
 
-/** One log entry. `at`, from the proposer's clock, never decreases and is `apply`'s only time. */
+/**
+ * The contents of one log entry. `at` comes from the proposer's clock and never decreases. It is
+ * the only source of time that `apply` has.
+ */
 export interface CommandBatch {
   readonly at: ClusterTime;
   readonly commands: readonly Command[];

@@ -27,30 +27,30 @@ export type Run =
   | {
       readonly type: 'handler';
       readonly name: string;
-      /** null if there is a `payload`. */
+      /** This is null if the input is in `payload`. */
       readonly input: Json;
       readonly payload?: SerializedValue;
     };
-/** A Run as the cluster stores it: without a handler's input, so that tasks can share it. */
+/** A Run as the cluster stores it. A handler's input is left out, so tasks can share the object. */
 export type JobRun = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string };
 /** A workflow runs nothing itself. */
 export const WORKFLOW_RUN = { type: 'workflow' } as const;
 export type WorkflowRun = typeof WORKFLOW_RUN;
 export type StoredRun = JobRun | WorkflowRun;
-/** The input of a program or container, and of a handler that was given none. */
+/** The stored input of programs, of containers, and of handlers that were given no input. */
 export const NO_INPUT = 'null';
 /** The name of the handler, or null for any other run. */
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
 
 const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
-/** What the managers add to the run of a service, so that it is placed only where it can work. */
+/** Flags that the managers add to a service's run, so that only capable workers get the service. */
 export interface ServiceRunMarks {
-  /** One of its files has a mode or an owner, which older workers would ignore. */
+  /** One of the service's files has a mode or an owner, which older workers would ignore. */
   readonly hasFilePermissions?: true;
 }
 
-/** Defaults for programs, which stored runs omit. */
+/** The default options of programs. A stored run leaves out the options that have these values. */
 export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);
 export type ProgramOptions = typeof PROGRAM_OPTIONS;
 export type ExecRun = Partial<ProgramOptions> &
@@ -61,7 +61,9 @@ export type ExecRun = Partial<ProgramOptions> &
     readonly cwd: string | null;
   };
 
-/** Defaults for containers, which stored runs omit. */
+/**
+ * The default options of containers. A stored run leaves out the options that have these values.
+ */
 export const CONTAINER_OPTIONS = defaultsOf(CONTAINER_ROWS);
 export type ContainerOptions = typeof CONTAINER_OPTIONS;
 export type Mount = ContainerOptions['mounts'][number];
@@ -72,25 +74,29 @@ export type ContainerRun = Partial<ContainerOptions> &
   };
 
 /*
- * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,
- * records on disk and views follow from these tables; src/cluster/README.md says how to add a
- * field. Records omit values that equal the default, so a released default must never change.
- * PERF: new objects are copies of a table with other values. Adding a field to a copy, as in
- * `{ ...NEW_ATTEMPT, other }`, takes V8 three microseconds.
+ * The tables below list the fields of a task, an attempt and a node, with their defaults. The
+ * types, the comparisons, the encoding in the log and on disk, and the API's views are all derived
+ * from these tables. CONTRIBUTING.md explains how to add a field. Records leave out values that
+ * equal the default, so a default must never change once it has been released.
+ *
+ * PERF: create a new object by copying a table and replacing values. Avoid adding a field that the
+ * table lacks, as in `{ ...NEW_ATTEMPT, other }`, because that takes V8 three microseconds.
  */
 
 /** The defaults of a task's options. Their rows are in options/task.ts. */
 export const TASK_OPTIONS: Values<typeof TASK_ROWS> = defaultsOf(TASK_ROWS);
 export type TaskSpecOptions = typeof TASK_OPTIONS;
 
-/** cpu in millicores (1000 = one core), memory in MiB, slots in whole tasks. */
+/** CPU is in millicores (1000 is one core), memory is in MiB, and slots are whole numbers. */
 export type Resources = TaskSpecOptions['resources'];
 export type Constraint = TaskSpecOptions['constraints'][number];
 export type Unique = NonNullable<TaskSpecOptions['unique']>;
-/** How many devices of each kind: `{ gpu: 2 }`. */
+/** The number of devices of each kind, such as `{ gpu: 2 }`. */
 export type DeviceCounts = TaskSpecOptions['devices'];
 export type TaskHeaders = TaskSpecOptions['headers'];
-/** Shared by all tasks that have none, so that they can be compared by identity. */
+/**
+ * All tasks without such values share these empty objects, so a comparison by identity is enough.
+ */
 export const { devices: NO_DEVICES, secrets: NO_SECRETS, headers: NO_HEADERS } = TASK_OPTIONS;
 export const NO_VOLUMES = TASK_OPTIONS.volumes;
 
@@ -122,12 +128,18 @@ export const CONDITIONS = [
   'always',
 ] as const;
 export type Condition = (typeof CONDITIONS)[number];
-/** An id alone depends on success. With `results: false` the task does not get the result. */
+/**
+ * A plain id means that the task with this id must succeed. With `results: false`, the dependent
+ * task is not given the result.
+ */
 export type Dependency =
   | string
   | { readonly id: string; readonly on: Condition; readonly results?: false };
 
-/** The indexes from <= n <= to. At most `maxParallel` elements run at once, unless it is null. */
+/**
+ * An array has one element for each index from `from` to `to`, inclusive. At most `maxParallel`
+ * elements run at once, and null means that there is no limit.
+ */
 export interface ArrayRange {
   readonly from: number;
   readonly to: number;
@@ -135,7 +147,7 @@ export interface ArrayRange {
 }
 
 export type ParameterValues = { readonly [name: string]: string };
-/** The values of each name. An array has one element for each combination. */
+/** The possible values of each parameter. An array gets one element for each combination. */
 export type Matrix = { readonly [name: string]: readonly string[] };
 
 /** A spec without its default options. An id that begins with `:` is relative to the workflow. */
@@ -149,11 +161,16 @@ export interface TaskTemplate extends Partial<TaskSpecOptions> {
   readonly own?: never;
 }
 
-/** What a workflow consists of (workflow.ts): `array` and `template`, or else a graph. */
+/**
+ * The contents of a workflow (workflow.ts). An array has `array` and `template`, and a graph of
+ * tasks has `members` or `names`.
+ */
 export interface WorkflowSpec {
   /** A hash of the request, by which a repeated submit is recognized. */
   readonly digest: string;
-  /** Each queue and kind of run among its members, for permissions. */
+  /**
+   * The queues and kinds of run that the members use. Permissions are checked against this list.
+   */
   readonly uses: readonly {
     readonly queue: string;
     readonly run: { readonly type: string; readonly name?: string };
@@ -161,55 +178,63 @@ export interface WorkflowSpec {
   }[];
   readonly array?: ArrayRange;
   readonly template?: TaskTemplate;
-  /** One for each element: the input of a handler, or the text of a program's variable. */
+  /** One value for each element: a handler's input, or the text of a program's variable. */
   readonly inputs?: readonly StoredValue[];
-  /** Like `parameters`, it is stored only here, and added to the assignments of the members. */
+  /** The matrix and the parameters are stored only here. A member gets them when it is assigned. */
   readonly matrix?: Matrix;
   readonly parameters?: ParameterValues;
-  /** The members in topological order. The submit replaces them by `names`. */
+  /** The members in topological order. The submit turns them into tasks, and keeps only `names`. */
   readonly members?: readonly TaskTemplate[];
   readonly names?: readonly string[];
   /** The first failure of a member cancels the others. */
   readonly failFast?: true;
-  /** A member can succeed after another has failed, so a retry may need its input again. */
+  /**
+   * Set if a member can succeed after another member has failed. A retry may then run the
+   * successful member again, and will need its input.
+   */
   readonly rerunsSuccesses?: true;
 }
 
 /** The links that change while a task is unfinished. A retry resets them. */
 export interface LinkState {
-  /** The cluster's finishedSeq when the task was last retried on its own. */
+  /** The cluster's `finishedSeq` when the task was last retried by itself, without its workflow. */
   readonly retriedSeq?: number | undefined;
-  /** It was retried after an allowed failure, so what has succeeded behind it does not run again. */
+  /** The task was retried after an allowed failure. Dependents that succeeded do not run again. */
   readonly keepsFollowers?: true | undefined;
-  /** It has the option `unique`, but neither holds the key nor waits to get it. */
+  /** The task has the option `unique`, but it neither holds the key nor waits for the key. */
   readonly lacksKey?: true | undefined;
-  /** The holder of its unique key, whose end it will share. */
+  /**
+   * The task that holds this task's unique key. This task will end in the same way as that task.
+   */
   readonly joined?: TaskId | undefined;
-  /** It is an element that is not due, and takes no place of `maxParallel`. */
+  /** The task is an array element that is not due yet, and does not count towards `maxParallel`. */
   readonly isDelayed?: true | undefined;
-  /** The root cause, if it has ended because of another task. */
+  /** If this task has ended because of another task, this is the task that was the root cause. */
   readonly causedBy?: TaskId | undefined;
-  /** Set if it has ended as its members or the holder of its key did: whether one of them ran. */
+  /**
+   * Set if the task took its outcome from its members, or from the holder of its unique key. It is
+   * true if any of those tasks has run.
+   */
   readonly hasRunElsewhere?: boolean | undefined;
 }
 
 /** How a task is related to others. */
 export interface TaskLinks extends LinkState {
   readonly dependsOn: readonly Dependency[];
-  /** The workflow or array of which it is a member. */
+  /** The workflow or array that this task belongs to. */
   readonly parent?: TaskId;
   readonly isElement?: true;
-  /** For the workflow of a handler's children: the task of that handler. */
+  /** If this workflow holds the children of a handler, this is the task that runs the handler. */
   readonly owner?: TaskId;
-  /** With `owner`: what the step keys of its members begin with. */
+  /** Only with `owner`: the prefix of the step keys of the members. */
   readonly stepKey?: string;
-  /** With `owner`: it was admitted although the state was full. */
+  /** Only with `owner`: the workflow was accepted although the cluster state was full. */
   readonly isOverdraft?: true;
-  /** Only a task of the kind `workflow` has it. */
+  /** Set only for tasks of the kind `workflow`. */
   readonly workflow?: WorkflowSpec;
-  /** Only in a submit or schedule: the queues in which its dependencies must be. */
+  /** The queues that the task's dependencies must be in. Set only in a submit or a schedule. */
   readonly scope?: readonly string[];
-  /** The task was deleted with its input, and cannot run again. */
+  /** The task and its input have been deleted, so the task cannot run again. */
   readonly isDigest?: true;
 }
 
@@ -217,21 +242,27 @@ export interface TaskLinks extends LinkState {
 export const STORED_OPTIONS = {
   ...TASK_OPTIONS,
   kind: 'job' as TaskKind,
-  /** The service of an instance or of a `beforeRollout` job; else null. */
+  /** The service that an instance or a `beforeRollout` task belongs to. null for other tasks. */
   serviceId: null as string | null,
   /** The only node on which an instance may run; null for any node, and for other kinds. */
   pinnedNodeId: null as NodeId | null,
-  /** Options that the caller set to their built-in default, which a queue must not replace; and EXPLICIT_LOST_ATTEMPTS. */
+  /**
+   * The options that the caller explicitly set to their built-in default, so that the queue's
+   * defaults must not replace them. The mask also holds the bit EXPLICIT_LOST_ATTEMPTS.
+   */
   explicitMask: 0,
   /** Options that the task got from its queue. */
   inheritedMask: 0,
-  /** The schedule that has submitted it, or empty. Unlike its label, no caller can set this. */
+  /** The schedule that submitted the task, or empty. Unlike a label, this cannot be forged. */
   scheduleId: '',
-  /** The application of its service or schedule, or empty. No submit can set this. */
+  /** The application of the task's service or schedule, or empty. A submit cannot set this. */
   application: '',
-  /** The queues of its submitter's token at that time, which limit its children; null for all. */
+  /**
+   * The queues that the submitter's token could use at the time of the submit, or null for all
+   * queues. The task's children are limited to the same queues.
+   */
   submitterScope: null as readonly string[] | null,
-  /** The `correctedMs` of the clock (dates.ts) when its dates were last converted to cluster times. */
+  /** The clock's `correctedMs` (dates.ts) when the task's dates last became cluster times. */
   correctedMs: 0,
   /** null for a task that is in no workflow and has no dependencies. */
   links: null as TaskLinks | null,
@@ -240,7 +271,10 @@ export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
 
 const { group, runAt, startDeadline, deadline, delay, unique, labels, headers, links, ...shared } =
   STORED_OPTIONS;
-/** The options that tend to differ from task to task. A task that sets none has this very object. */
+/**
+ * The options that tend to differ from task to task. All tasks that set none of these options share
+ * this object.
+ */
 export const OWN_OPTIONS = {
   group,
   runAt,
@@ -252,7 +286,7 @@ export const OWN_OPTIONS = {
   headers,
   links,
 };
-/** What a task has in place of a text that is only on disk: the size of that text in bytes. */
+/** When a text is dropped from memory and kept only on disk, the task holds its size in bytes. */
 export type DroppedText = number;
 export type OwnOptions = Readonly<Omit<typeof OWN_OPTIONS, 'labels' | 'headers'>> & {
   readonly labels: TaskSpecOptions['labels'] | DroppedText;
@@ -262,27 +296,29 @@ export function hasDates(own: OwnOptions): boolean {
   if (own !== OWN_OPTIONS) for (const name of TIME_OPTION_NAMES) if (own[name] !== 0) return true;
   return false;
 }
-/** All other options. Unfinished tasks in which they are equal share one object for them. */
+/** All other options. Unfinished tasks with equal values share one object, to save memory. */
 export const SHARED_OPTIONS = { ...shared } as SharedOptions;
 export type SharedOptions = Readonly<typeof shared> & KindOptions;
 
-/** What each kind of task (kind.ts) has. A test of `kind` narrows the other fields. */
+/** The fields that depend on the kind of task (kind.ts). Testing `kind` narrows their types. */
 type KindOptions =
   | { readonly kind: 'job'; readonly serviceId: string | null; readonly pinnedNodeId: null }
   | { readonly kind: 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
   | { readonly kind: 'instance' | 'rollout'; readonly serviceId: string };
 
-/** A submit with all defaults filled in. Use `withOptions` (spec.ts) to get one with other options. */
+/** A submitted task with all defaults filled in. To change options, use `withOptions` (spec.ts). */
 export interface TaskSpec {
   readonly id: TaskId;
   readonly run: StoredRun;
-  /** A handler's input. It is opaque to `apply`. */
+  /** A handler's input. `apply` never looks inside it. */
   readonly input: StoredValue | DroppedText;
   readonly options: SharedOptions;
   readonly own: OwnOptions;
 }
 
-/** A spec that has its input, labels and headers, as one from a request or a record does. */
+/**
+ * A spec whose input, labels and headers are in memory, such as a spec from a request or record.
+ */
 export interface FullSpec extends TaskSpec {
   readonly input: StoredValue;
   readonly own: Readonly<typeof OWN_OPTIONS>;
@@ -307,9 +343,14 @@ export const ATTEMPT_OUTCOMES = [
   'lost',
 ] as const;
 /**
- * lost: its node was lost, removed or came back without it. released: its worker gave it up.
- * postponed: its handler asked for a later run. rejected: this node could not run it; another may.
- * skipped: its code found that there is nothing to do. suspended: its handler waits for something.
+ * How an attempt has ended. These outcomes need an explanation:
+ *
+ * - lost: The node was lost or removed, or it came back without the attempt.
+ * - released: The worker gave the attempt back.
+ * - postponed: The handler asked to be run later.
+ * - rejected: This node could not run the task, but another node may be able to.
+ * - skipped: The task's code found that there was nothing to do.
+ * - suspended: The handler is waiting for something, such as a signal.
  */
 export type AttemptOutcome = (typeof ATTEMPT_OUTCOMES)[number];
 
@@ -317,7 +358,7 @@ export type AttemptOutcome = (typeof ATTEMPT_OUTCOMES)[number];
 export interface StackFrame {
   /** Empty for an anonymous function. */
   readonly functionName: string;
-  /** A path or URL. For built-in code, what the runtime calls it, such as `<anonymous>`. */
+  /** A path or URL. For built-in code, this is the runtime's name for it, such as `<anonymous>`. */
   readonly file: string;
   readonly line: number | null;
   readonly column: number | null;
@@ -325,37 +366,39 @@ export interface StackFrame {
   readonly isUser: boolean;
 }
 
-/** An error as programs see it. */
+/** An error in a structured form, which programs can inspect. */
 export interface SerializedError {
-  /** Its class, such as `TypeError`. Empty if something other than an error was thrown. */
+  /** The error's class, such as `TypeError`. Empty if the thrown value was not an error. */
   readonly name: string;
   readonly message: string;
   readonly code: string | number | null;
-  /** The status of the HTTP or SMTP response that it stands for. */
+  /** The status code, if the error represents an HTTP or SMTP response. */
   readonly status?: number;
-  /** Its stack, innermost call first. */
+  /** The stack trace, with the innermost call first. */
   readonly frames?: readonly StackFrame[];
-  /** For the error of a child: its class and fields as JSON, which its parent's worker reads. */
+  /** The class and fields of a child task's error as JSON, for the worker that runs the parent. */
   readonly details?: string;
   /** The first errors of an AggregateError. */
   readonly members?: readonly Omit<SerializedError, 'members'>[];
 }
 const NO_ERRORS: readonly SerializedError[] = [];
 
-/** The fields of a result, with the values that a report omits. */
+/**
+ * The fields of a result and their defaults. A report leaves out the fields with default values.
+ */
 export const NO_RESULT = {
   exitCode: null as number | null,
   signal: null as string | null,
-  /** The last 64 KiB of stdout and stderr together, as UTF-8 with replacement. */
+  /** The last 64 KiB of stdout and stderr together. Bytes that are not valid UTF-8 are replaced. */
   output: '',
   outputTruncated: false,
-  /** How many bytes were written before those of `output`, and were dropped. */
+  /** How many earlier bytes were dropped from the beginning of `output`. */
   outputOffset: 0,
   /** Byte lengths of the alternating stdout and stderr segments. Empty if all is stdout. */
   outputSegments: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
-  /** What a handler returned, once `payload` is decoded; or the tally of a workflow. */
+  /** The handler's return value once `payload` has been decoded, or the tally of a workflow. */
   value: null as Json,
   /** A readable message, without a stack. Always set if the task failed or was cancelled. */
   error: null as string | null,
@@ -365,15 +408,16 @@ export const NO_RESULT = {
   nonRetryable: false,
 };
 /**
- * What an attempt has left: its exit code or signal, the last 64 KiB of its output, and its value
- * or error.
+ * The result of an attempt: its exit code or signal, the last 64 KiB of its output, and its return
+ * value or error.
  */
 export type AttemptResult<Form = StoredValue> = Readonly<typeof NO_RESULT> & {
-  /** The `value` as its worker serialized it. Missing if that is null. */
+  /** The return value as the worker serialized it. Missing if the value is null. */
   readonly payload?: Form;
   /**
-   * When the lines of `output` arrived, as pairs of numbers: the bytes and the milliseconds since
-   * the pair before. Missing if there is no output, or if no times were recorded.
+   * When the lines of `output` arrived. The list consists of pairs of numbers, which give the bytes
+   * and the milliseconds since the previous pair. It is missing if there is no output, or if no
+   * times were recorded.
    */
   readonly outputTimes?: readonly number[];
 };
@@ -385,7 +429,10 @@ export const ATTEMPT_TIMES = {
   finishedAt: null as ClusterTime | null,
 };
 
-/** One attempt of a task. After a released, postponed or rejected one, the number repeats. */
+/**
+ * The fields of an attempt. An attempt that was released, postponed or rejected does not count, so
+ * the next attempt has the same number.
+ */
 export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
@@ -393,17 +440,17 @@ export const NEW_ATTEMPT = {
   ...ATTEMPT_TIMES,
   outcome: null as AttemptOutcome | null,
   reason: null as string | null,
-  /** The `errors` of its result, if the reason is that result's `error`. */
+  /** The `errors` of the attempt's result, if `reason` was taken from that result's `error`. */
   errors: NO_ERRORS,
 };
 
 export type Attempt = Readonly<typeof NEW_ATTEMPT>;
 
-/** The output of an attempt that has ended while its task was in progress, and went on. */
+/** The output of an earlier attempt of a task that uses steps, waits or children. */
 export interface AttemptLog extends Pick<Attempt, 'attempt' | 'epoch' | 'nodeId'> {
-  /** Counts the logs of the task, from 0. */
+  /** The position of this log among the logs of the task, starting at 0. */
   readonly index: number;
-  /** The end of the output, or null if only the node has any of it. */
+  /** The end of the output, or null if the output is only available on the node. */
   readonly tail: OutputTail | null;
 }
 export type OutputTail = Pick<
@@ -417,7 +464,7 @@ export interface Progress {
   /** The JSON value that a handler has reported in place of a fraction. */
   readonly data?: unknown;
 }
-/** The longest `data` of a progress, as JSON. Each change of it is a write to the log. */
+/** The maximum size of a progress's `data` as JSON. Every change is written to the Raft log. */
 export const MAX_PROGRESS_BYTES = 16 << 10;
 
 /** How an exclusive attempt will end once its lease has run out. */
@@ -429,81 +476,104 @@ export interface Revocation {
 
 /** The changing fields of a task that are points in time. */
 export const TASK_TIMES = {
-  /** When the backoff of a pending task ends; 0 if it is in none. */
+  /** When the backoff of a pending task ends, or 0 if the task is not backing off. */
   backoffUntil: 0 as ClusterTime,
-  /** It may have killed its worker, and runs alone until then (commands/quarantine.ts); or 0. */
+  /**
+   * A task that may have killed its worker runs alone until this time (commands/quarantine.ts). It
+   * is 0 for other tasks.
+   */
   quarantinedUntil: 0 as ClusterTime,
-  /** Since when its attempt has been running beyond its stop timeout, or 0. */
+  /** When the attempt was found to be still running after its stop timeout, or 0. */
   stuckAt: 0 as ClusterTime,
-  /** When the finished task was last retried on request, or 0. Attempts count from then. */
+  /** When the finished task was last retried on request, or 0. Earlier attempts no longer count. */
   retriedAt: 0 as ClusterTime,
   finishedAt: null as ClusterTime | null,
 };
 
-/** The fields of a task that change. Until the first change, every task has this very object. */
+/** The fields of a task that can change. All tasks share this object until their first change. */
 export const NEW_STATUS = {
   state: 'pending' as TaskState,
   /** The revision of the last change, or 0. Read it with `revisionOf`. */
   revision: 0 as Revision,
-  /** The number of attempts so far, with the current one. Free ones (`isFree`) do not count. */
+  /**
+   * The number of attempts so far, including the current one. Free attempts (`isFree`) do not
+   * count.
+   */
   attempt: 0,
-  /** How many of those were lost, and did not count towards `maxAttempts`. */
+  /** How many of those attempts were lost. Lost attempts do not count towards `maxAttempts`. */
   lostAttempts: 0,
-  /** null unless its first attempt was prefetched, and still waits on its node or was lost there. */
+  /**
+   * Set if the first attempt was prefetched, and is waiting for a slot or was lost while waiting.
+   */
   prefetch: null as PrefetchState | null,
   /** The epoch of the current or last attempt. */
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
-  /** Why its handler runs on to undo its work, after a cancel or its deadline; or null. */
+  /** Set while the handler undoes its work after a cancel or a missed deadline. It says why. */
   undoReason: null as string | null,
-  /** Its deadline passed during an attempt. It fails when that attempt has stopped. */
+  /** The deadline passed during an attempt. The task will fail when that attempt has stopped. */
   deadlineMissed: false,
-  /** Its attempt is being stopped: the drain deadline of its node has passed, or it is preempted. */
+  /**
+   * The attempt is being stopped, because of its node's drain deadline or because of preemption.
+   */
   evicted: false,
   preemption: null as Preemption | null,
-  /** Set while its exclusive attempt has left its node, but may still run. */
+  /** Set while an exclusive attempt has been taken off its node, but may still be running there. */
   revocation: null as Revocation | null,
-  /** The nodes that rejected it, with their variants if those may be the cause. */
+  /**
+   * The nodes that rejected the task. `variant` is set if the worker's variant may be the cause.
+   */
   rejections: [] as readonly { readonly nodeId: string; readonly variant: string | null }[],
-  /** The task with the same unique key that cancelled it. */
+  /** The newer task with the same unique key that has replaced and cancelled this task. */
   replacedBy: null as TaskId | null,
-  /** It has the queuedSeq of the task that it replaced. */
+  /** This task has taken over the `queuedSeq` of the task that it replaced. */
   inheritsSeq: false,
-  /** Its place among the waiting tasks since it was postponed, or 0. Read it with `placeOf`. */
+  /** The task's place in its queue after it was postponed, or 0. Read it with `placeOf`. */
   postponedSeq: 0,
-  /** Its place in its group from before a retry, or 0. Read it with `groupSeqOf`. */
+  /** The place that the task had in its group before a retry, or 0. Read it with `groupSeqOf`. */
   groupSeq: 0,
-  /** Its place as begun work or as a child (scheduler/order/begun-work.ts), or 0. Read it with `placeOf`. */
+  /**
+   * Tasks that have begun their steps, and their children, go before new tasks
+   * (scheduler/order/begun-work.ts). This is the place of such a task, or 0. Read it with
+   * `placeOf`.
+   */
   begunPlace: 0,
   /**
-   * An attempt since its last manual retry has used steps, waits or children. For its workflow and
-   * its unique key, the task then counts as running also between its attempts.
+   * Whether the task has used steps, waits or children since it was last retried by hand. If so,
+   * its workflow and its unique key treat the task as running, even between two attempts.
    */
   inProgress: false,
-  /** How it finishes once its children have stopped, or null. It runs no more. */
+  /** Set while the task only waits for its children to stop. It says how the task will finish. */
   closing: null as { readonly state: FinishedState; readonly nodeId: NodeId | null } | null,
-  /** With `unique.maxWait`: when the first of the tasks that it has replaced was submitted, or 0. */
+  /**
+   * For `unique.maxWait`: when the first task in this chain of replacements was submitted, or 0.
+   */
   debouncedSince: 0 as ClusterTime,
-  /** The submitted values of the options that an update, `unique.maxWait` or a restore has changed. */
+  /**
+   * The options as they were submitted, if an update, `unique.maxWait` or a restore changed them.
+   */
   original: null as
     | (Pick<TaskSpecOptions, 'priority' | 'runAt' | 'delay'> & { readonly group?: string })
     | null,
   ...TASK_TIMES,
-  /** Its index among finished tasks; 0 while it is unfinished. */
+  /** The task's position in the order in which tasks have finished, or 0 while it is unfinished. */
   finishedSeq: 0,
   /** The last 10 attempts. */
   attempts: [] as readonly Attempt[],
   progress: null as Progress | null,
-  /** Only a finished task has them here. Until then they are records of their own. */
+  /** The logs of earlier attempts. Until the task finishes, they are stored in separate records. */
   logs: [] as readonly AttemptLog[],
-  /** Its steps, waits, checkpoints and signals, or null if it has none. */
+  /** The header of the task's steps, waits, checkpoints and signals, or null if there are none. */
   history: null as HistoryHeader | null,
-  /** How often it has started afresh after it had begun. Part of the keys of its steps. */
+  /** How often the task has been started afresh. This number is part of the keys of its steps. */
   generation: 0,
-  /** Set from an attempt that suspends the task until the next one. */
+  /** Set when an attempt suspends the task, and cleared when the next attempt is assigned. */
   suspension: null as Suspension | null,
-  /** The result of the attempt that finished or is closing the task, or the output of a stuck attempt. */
+  /**
+   * The result of the last attempt, once the task is finished or closing. While an attempt is
+   * stuck, this holds the output so far.
+   */
   result: null as AttemptResult | null,
 };
 export type TaskStatus = Readonly<typeof NEW_STATUS>;
@@ -514,15 +584,18 @@ export interface Submission {
   readonly revision: Revision;
 }
 
-/** A task in the state. Only cluster/state/change-task.ts changes an unfinished one. */
+/** A task in the state. An unfinished task may only be changed by cluster/state/change-task.ts. */
 export interface Task extends TaskSpec {
   readonly status: TaskStatus;
   readonly submitted: Submission;
-  /** Its position in submission order, which breaks ties of priority, also on later attempts. */
+  /**
+   * The task's position in the order of submission. Among tasks of equal priority the lowest number
+   * starts first, and the task keeps its number for later attempts.
+   */
   readonly queuedSeq: number;
 }
 
-/** A task that has its input, labels and headers. `readTexts` (cluster/state/texts.ts) returns one. */
+/** A task with its input, labels and headers loaded. See `readTexts` in cluster/state/texts.ts. */
 export interface FullTask extends FullSpec, Omit<Task, keyof TaskSpec> {}
 
 /** The revision of the last change of a task, which may be its submit. */
@@ -537,7 +610,7 @@ export const placeOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'
 export const groupSeqOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
   status.groupSeq || queuedSeq;
 
-/** The place at which begun work starts out: before every task that has not begun. */
+/** The initial place of a task that has begun its steps, which is ahead of all other tasks. */
 export const FIRST_PLACE = 0.5;
 
 /** A unique key that stays taken after its task has finished. */
@@ -553,29 +626,31 @@ export interface RetainedKey {
   readonly submittedRevision: Revision;
 }
 
-/** lost: the leader did not hear from the worker for a lease. */
+/** A node is `lost` if the leader has not heard from its worker for the length of a lease. */
 export type NodeState = 'ready' | 'draining' | 'lost';
 
-/** PERF: 16 tasks take about 5 KiB, which a single change has to write. */
+/** PERF: a change of one task rewrites its whole pack, and 16 tasks take about 5 KiB. */
 export const TASKS_PER_UNFINISHED_PACK = 16;
 
 /** What a worker can run. */
 export interface Capabilities {
-  /** Programs of the machine. */
+  /** Whether the worker runs programs directly on its machine. */
   readonly programs: boolean;
-  /** Containers, if its engine responds. Absent means false. */
+  /** Whether the worker runs containers, and its engine is responding. Absent means false. */
   readonly containers?: boolean;
-  /** false if its engine does not keep the networks of applications apart. */
+  /** This is false if the engine does not isolate the networks of different applications. */
   readonly firewall?: boolean;
   /** Names of handlers, sorted. */
   readonly handlers: string[];
-  /** The most attempts at once, for the handlers that have a limit. */
+  /** The maximum number of concurrent attempts, for each handler that has such a limit. */
   readonly concurrency?: { readonly [handler: string]: number };
   /** Workers with the same variant probably accept the same tasks. */
   readonly variant?: string;
-  /** The names of its features (features.ts). Absent means none. */
+  /** The names of the features that the worker supports (features.ts). Absent means none. */
   readonly features?: readonly string[];
-  /** What tasks may use there. A missing list allows anything. */
+  /**
+   * What tasks may use on this worker. If a list is missing, everything of that kind is allowed.
+   */
   readonly allows?: {
     /** Static ports below 1024. */
     readonly ports?: readonly number[];
@@ -585,14 +660,14 @@ export interface Capabilities {
     readonly users?: readonly string[];
     /** The highest value of each resource limit of containers. */
     readonly ulimits?: { readonly [name: string]: number };
-    /** Its grants (options/engine.ts). Unlike the other lists, a missing one allows nothing. */
+    /** The worker's grants (options/engine.ts). If this list is missing, nothing is granted. */
     readonly grants?: readonly string[];
   };
 }
 
 /** What a worker declares about its node when it registers. */
 export const NODE_SPEC = {
-  /** null if the worker did not declare it; then it gets tasks of all kinds. */
+  /** This is null if the worker declared no capabilities. The node then gets tasks of all kinds. */
   capabilities: null as Capabilities | null,
   labels: {} as { readonly [label: string]: string },
   capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 } as Resources,
@@ -600,78 +675,92 @@ export const NODE_SPEC = {
   devices: {} as { readonly [kind: string]: readonly string[] },
   /** Names of its secrets, sorted. */
   secrets: [] as readonly string[],
-  /** The volumes on its disk, whichever of them count; null if it cannot keep any. */
+  /** All volumes on the node's disk, even outdated copies. null if the node cannot keep volumes. */
   volumes: null as
     | readonly { readonly name: string; readonly id: string; readonly generation?: number }[]
     | null,
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
-  /** Where others reach its instances, or null if it has not said so. */
+  /** The address at which others can reach the node's instances, or null if none was declared. */
   address: null as string | null,
-  /** HOST:PORT of its metrics, or null. */
+  /** The HOST:PORT at which the worker serves its metrics, or null. */
   metrics: null as string | null,
   /** The worker is shutting down, so its tasks are not to blame if it is killed. */
   stopping: false,
-  /** With `stopping`: its containers keep running, for the next worker process to adopt. */
+  /** Only with `stopping`: the containers keep running, and the next worker process adopts them. */
   restarting: false,
-  /** The worker's own process has asked for no new tasks. Those that run stay. */
+  /** The worker itself has asked not to be sent new tasks. Its running tasks continue. */
   paused: false,
 };
 export type NodeSpec = typeof NODE_SPEC;
 
-/** How often a node has lately failed one kind of work, and its peers (docs/decisions/attempts.md). */
+/**
+ * How often a node has recently failed one kind of work, compared with its peers, which are the
+ * other nodes that run the same work (docs/decisions/attempts.md).
+ */
 export interface FailureRate {
   readonly work: string;
   /** Counts of attempts, in which older ones weigh less. 0 <= failures <= starts. */
   starts: number;
   failures: number;
-  /** The first attempt of the current failures. */
+  /** The epoch of the first attempt in the current series of failures. */
   firstEpoch: Epoch;
   lastFailedAt: ClusterTime;
   /** How long the last failed attempt took. */
   failedAfterMs: number;
-  /** How likely the successes since the last failure were at this rate; 1 if there are none. */
+  /**
+   * The probability of the successes since the last failure, if the failure rate still holds. It is
+   * 1 if there has been no success.
+   */
   likelihood: number;
   /** The share of attempts that fail on the other nodes that complete this work. */
   peerShare: number;
-  /** The time between two starts on such a node while it is busy. */
+  /** The average time between two starts on a busy peer. */
   peerIntervalMs: number;
-  /** The number of successes from which those two averages are taken. */
+  /** The number of successes on which `peerShare` and `peerIntervalMs` are based. */
   peerSuccesses: number;
-  /** The last success on a peer that is no outlier, or 0. */
+  /** The time of the last success on a peer that is not an outlier itself, or 0. */
   peerSucceededAt: ClusterTime;
   /**
-   * The last such success with a task that had failed here, or had begun before these failures, and
-   * how long it took. From cluster version 2 on.
+   * When such a peer last completed a task that had failed on this node, or that had begun before
+   * these failures, and how long that task ran. This is recorded from cluster version 2 on.
    */
   backlogProgress?: { readonly at: ClusterTime; readonly ranMs: number };
-  /** The successes of peers since this node last started such work. */
+  /** How many such tasks the peers have completed since this node last started one. */
   passedOver: number;
-  /** Whether it fails clearly more often than its peers. If not, the fields below are 0 or false. */
+  /**
+   * Whether the node fails clearly more often than its peers. If it does not, all fields below are
+   * 0 or false.
+   */
   isOutlier: boolean;
   /** When a peer first completed an attempt that began after `firstEpoch`, or 0. */
   confirmedAt: ClusterTime;
-  /** Whether it went on failing after that, so that an operator should look at it. */
+  /** Whether the node kept failing after `confirmedAt`, so that an operator should look at it. */
   isDegraded: boolean;
-  /** The start of the attempt whose failure last slowed it, or 0. */
+  /** The start time of the attempt whose failure last caused the node to be slowed down, or 0. */
   slowedAt: ClusterTime;
-  /** When the slowing ends unless the peers make progress. 0 while it is not slowed. */
+  /** When the slowdown will end unless the peers make progress. 0 if the node is not slowed. */
   reviewAt: ClusterTime;
-  /** When a slowed node may start its next such task. 0 once that time has come. */
+  /** When a slowed node may start its next task of this kind. Reset to 0 when that time comes. */
   pausedUntil: ClusterTime;
 }
 
 export interface Node extends NodeSpec {
   readonly id: NodeId;
-  /** The scope of its join token, if that has one (scope.ts). */
+  /** The queues to which the node's join token was limited, if any (scope.ts). */
   queues?: readonly string[] | undefined;
   state: NodeState;
   /** Set by an operator. Stays set if the node is lost and returns. */
   draining: boolean;
-  /** When the tasks of a draining node are stopped; 0 for never, and once that has happened. */
+  /**
+   * When the tasks of a draining node will be stopped. 0 if there is no deadline or it has passed.
+   */
   drainDeadline: ClusterTime;
   failureRates: readonly FailureRate[];
-  /** When work that had failed here last succeeded, latest first. It outlasts the work's rate. */
+  /**
+   * For each kind of work that used to fail on this node, the time of its last success here, latest
+   * first. An entry is kept even after the failure rate of that work has been dropped.
+   */
   recoveries?: readonly { readonly work: string; readonly at: ClusterTime }[] | undefined;
   incarnation: string;
   session: Session;

@@ -12,20 +12,29 @@ import { isSoleWriter, volumesOf } from './volume.js';
 import { fromTemplate } from './workflow.js';
 
 export const MAX_SERVICES = 1000;
-/** Valid as the host name of a container, and as a name in Traefik. Compose files often use `_`. */
+/**
+ * A service id must be usable as the host name of a container, and as a name in Traefik. It may
+ * contain `_`, because Compose files often use that character.
+ */
 export const SERVICE_ID_PATTERN = '^[A-Za-z0-9][A-Za-z0-9_-]{0,62}$';
-/** No `_`: the name becomes part of an environment variable's name, where `_` replaces `-`. */
+/**
+ * A port's name becomes part of an environment variable's name, in which `-` is replaced by `_`. So
+ * `_` is not allowed here, or two ports could get the same variable.
+ */
 export const PORT_NAME_PATTERN = '^[a-z][a-z0-9-]{0,31}$';
 
 /** A port of the node. Unless it is static, the worker picks a free one. */
 export interface Port {
   readonly name: string;
-  /** Where a container listens; null for the number of the node's port. */
+  /** The port on which the container listens. null means the same number as the node's port. */
   readonly containerPort: number | null;
   readonly static?: number;
   /** Absent for TCP. */
   readonly protocol?: 'udp';
-  /** Where a container's port opens. Absent for the worker's bind address. Needs cluster version 2. */
+  /**
+   * The address on which a container's port is published. The default is the worker's bind address.
+   * This field needs cluster version 2.
+   */
   readonly bind?: 'loopback' | 'advertised';
 }
 
@@ -36,12 +45,12 @@ export const isReachable = ({ bind }: { readonly bind?: string }): boolean => bi
 export const findDefaultPort = (ports: readonly Port[]): Port | undefined =>
   ports.find(({ protocol }) => protocol === undefined);
 
-/** Lower ports need the permission of the worker. */
+/** A service can only use a lower port if the worker allows that port. */
 export const FIRST_UNPRIVILEGED_PORT = 1024;
 
 /**
- * For placement, a static port is a device of which each node has one. Its kind, such as `tcp/80`,
- * is not valid for other devices.
+ * The scheduler treats a static port as a device, of which each node has exactly one. The kind of
+ * that device, such as `tcp/80`, is not a valid name for a real device, so the two cannot collide.
  */
 export const toPortKind = (port: number, protocol = 'tcp'): string => `${protocol}/${port}`;
 export const parsePortKind = (kind: string): number | null =>
@@ -61,7 +70,7 @@ export interface FilePermissions {
 export const hasPermissions = ({ mode, owner }: FilePermissions): boolean =>
   mode !== undefined || owner !== undefined;
 
-/** A file that an instance finds at `target`: a text, or a secret. */
+/** A file that an instance finds at the path `target`. It holds either a text or a secret. */
 export type InstanceFile = { readonly target: string } & FilePermissions &
   (
     | { readonly content: string; readonly secret?: never }
@@ -70,16 +79,16 @@ export type InstanceFile = { readonly target: string } & FilePermissions &
 
 /** What the worker adds to the run of a service. */
 export interface RunConfig {
-  /** The secret of each variable. Without it, each secret is a variable of the same name. */
+  /** Maps environment variables to secrets. By default, each secret gets a variable of its name. */
   readonly secretEnv?: ParameterValues;
   readonly files?: readonly InstanceFile[];
-  /** Only in an assignment: the text of each reference to a service. */
+  /** The resolved value of each reference to another service. Set only in an assignment. */
   readonly references?: ParameterValues;
 }
 
 /** Durations are milliseconds. `port` is the name of a Port, or a number in the container. */
 export type HealthCheck =
-  /** It is healthy once it has run for half a second. */
+  /** Without a check, an instance counts as healthy once it has run for half a second. */
   | { readonly type: 'none' }
   | (CheckTiming &
       (
@@ -100,16 +109,24 @@ interface CheckTiming {
   readonly failureThreshold: number;
 }
 
-/** What instances are made from. A change of it replaces them. */
+/** The template from which instances are created. Changing the template replaces the instances. */
 export interface InstanceTemplate extends RunConfig {
   readonly task: TaskTemplate;
-  /** Set for the containers of an application, so that an adoption moves them into its network. */
+  /**
+   * Set for the containers of an application. When an application adopts a service, this flag
+   * changes the template, so that the containers are recreated in the application's network.
+   */
   readonly isInApplication?: true;
   readonly addresses?: readonly ServiceReference[];
   readonly ports: readonly Port[];
-  /** null: the check of its image, else TCP on its default port, else none. */
+  /**
+   * With null, the image's own check is used. If there is none, the worker checks the default port
+   * over TCP. If there is no such port either, the instance is not checked.
+   */
   readonly healthCheck: HealthCheck | null;
-  /** Milliseconds between unlisting an instance and signalling it. */
+  /**
+   * The milliseconds between removing an instance from the endpoints and sending its stop signal.
+   */
   readonly shutdownDelay: number;
   /** The job that must succeed before the first instance of a new version starts. */
   readonly beforeRollout?: TaskTemplate;
@@ -123,42 +140,52 @@ export interface InstanceOptions
   > {
   readonly service: string;
   readonly version: number;
-  /** It is unhealthy unless it becomes healthy within this many milliseconds of its start. */
+  /** The instance has this many milliseconds after its start to become healthy. */
   readonly healthyDeadline: number;
   /**
-   * Set if a port has `bind`. `ports` then lacks such ports, because a worker of 0.4.0 would open
-   * them at its bind address, which may be public.
+   * The complete list of ports, which is set if any port has `bind`. Such ports are left out of
+   * `ports`, because a 0.4.0 worker would open them on its bind address, which may be public.
    */
   readonly allPorts?: readonly Port[];
   /** Whether an update may stop an instance before its replacement is healthy. Default: false. */
   readonly stopsFirst?: boolean;
-  /** The services that must stop after it. Default: none. */
+  /** The services that this instance depends on, and that must stop after it. Default: none. */
   readonly dependsOn?: readonly string[];
-  /** The static ports of all services, which the worker must not pick for it. Default: none. */
+  /** The static ports of all services. The worker avoids them when it picks a free port. */
   readonly staticPorts?: readonly number[];
   /** The digest to run instead of the image's tag, or null if the version is not pinned. */
   readonly imageDigest: string | null;
 }
 
-/** A version that has served gets at least this long to start again, as it may have to recover. */
+/**
+ * A version that has served before gets at least this long to start again, because it may have to
+ * recover its data first.
+ */
 export const PROVEN_START_MS = 600_000;
 
 /** What a worker needs, beside the task, for a preflight. */
 export interface PreflightOptions {
   readonly service: string;
-  /** The static ports that must be free although the old instance runs. */
+  /** The static ports that must be free even while the old instance is still running. */
   readonly ports: readonly Port[];
-  /** The programs that it needs beside its own. */
+  /** The programs that the instance will need in addition to its main program. */
   readonly programs: readonly string[];
-  /** Where an instance would have volumes and files. The container of a preflight has none. */
+  /**
+   * The paths at which an instance would get volumes and files. A preflight mounts none of them.
+   */
   readonly targets: readonly string[];
-  /** For how many milliseconds another service may still write to one of its mounts. */
+  /**
+   * How many milliseconds the preflight waits while another service writes to one of the mounts.
+   */
   readonly maxWait: number;
 }
 
 /**
- * waiting: nothing of it has run, because another instance uses its mount. restarting: it has
- * exited, and its worker may start it again in place. stopping: its worker stops it unasked.
+ * The health of an instance, as its worker sees it. These states need an explanation:
+ *
+ * - waiting: The instance has not started, because another instance is using its mount.
+ * - restarting: The instance has exited, and its worker may start it again in place.
+ * - stopping: The worker is stopping the instance without having been asked to.
  */
 export const HEALTH_STATES = [
   'waiting',
@@ -172,16 +199,19 @@ export const HEALTH_STATES = [
 /** What a worker reports about a running instance, whenever it changes. */
 export interface InstanceStatus {
   readonly health: (typeof HEALTH_STATES)[number];
-  /** Why the last check failed, why it has exited, or what it waits for; or null. */
+  /** Why the last check failed, why the instance exited, or what it is waiting for; or null. */
   readonly message: string | null;
-  /** Where others reach it: a name or an IP address without brackets, and ports by name. */
+  /** The instance's host name or IP address (without brackets). `ports` has its ports by name. */
   readonly host: string;
   readonly ports: { readonly [name: string]: number };
-  /** How often this worker process has restarted it in place. Default: 0. */
+  /** How often this worker process has restarted the instance in place. Default: 0. */
   readonly restarts?: number;
-  /** The repository digest of the image that it runs, `sha256:...`, or else `local:` and its id. */
+  /**
+   * The repository digest of the running image (`sha256:...`). If the image has no digest, this is
+   * `local:` followed by the image's id.
+   */
   readonly imageDigest?: string;
-  /** The paths of its image's VOLUME lines, once its container has started. */
+  /** The paths that the image declares with VOLUME. Set once the container has started. */
   readonly imageVolumes?: readonly string[];
 }
 
@@ -197,7 +227,10 @@ export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount
     ? run.mounts?.find(({ readOnly, shared }) => !readOnly && !shared)
     : undefined;
 
-/** What only one instance at a time may write to, if anything: a path, or `volume NAME`. */
+/**
+ * Returns the data that only one instance at a time may write to, as a path or as `volume NAME`.
+ * Returns undefined if there is no such data.
+ */
 export function findSingleWriterData(task: Pick<TaskTemplate, 'run' | 'volumes'>) {
   const volume = volumesOf(task).find(isSoleWriter);
   return volume ? `volume ${volume.name}` : findSingleWriterMount(task)?.source;
@@ -214,74 +247,94 @@ export const withoutSurge = (update: ServiceSettings['update']): ServiceSettings
   maxUnavailable: Math.max(1, update.maxUnavailable),
 });
 
-/** What a definition says beside the template. A change of these replaces no instance. */
+/** The parts of a service's definition that can change without replacing any instance. */
 export interface ServiceSettings {
   readonly id: string;
-  /** The application that owns it, if any. Once set, it never changes. */
+  /** The application that owns the service, if any. Once it is set, it never changes. */
   readonly application?: string;
-  /** Decides which tokens may see, change and run it, and nothing else. Never changes. */
+  /** The queue only decides which tokens may see, change and run the service. It never changes. */
   readonly queue: string;
   /** null for one instance on each matching node. */
   readonly replicas: number | null;
   /** The label over whose values instances are spread, or null. */
   readonly spreadBy: string | null;
   readonly update: Readonly<typeof DEFAULT_UPDATE>;
-  /** The services of an application that have the same one are updated one at a time. */
+  /** Services of one application that have the same update group are updated one at a time. */
   readonly updateGroup?: string | null;
   readonly route: ServiceRoute | null;
   /** The services that must be healthy before a new version starts. Default: none. */
   readonly dependsOn?: readonly string[];
 }
 
-/** A task that pulls the image of a version on one node, and checks that it could start there. */
+/**
+ * A task that pulls a version's image on one node, and checks that an instance could start there.
+ */
 export interface Preflight {
   readonly taskId: TaskId;
   readonly nodeId: NodeId;
   readonly version: number;
   readonly state: 'unfinished' | 'passed' | 'failed';
-  /** The digest that it was asked to pull, or that it has found; or null. */
+  /** The digest that the preflight was asked to pull, or that it has found; or null. */
   readonly imageDigest: string | null;
-  /** How many have failed on this node before it. */
+  /** How many earlier preflights have failed on this node. */
   readonly restarts: number;
   readonly finishedAt: ClusterTime;
 }
 
-/** A new version is held for its dependencies, then its preflights, and then its `beforeRollout`. */
+/**
+ * What a new version waits for before its first instance starts: first its dependencies, then its
+ * preflights, and finally its `beforeRollout` task.
+ */
 export interface RolloutGate {
-  /** The version that is kept running meanwhile, or null. */
+  /** The version that keeps running in the meantime, or null. */
   readonly previous: number | null;
-  /** Its `beforeRollout` task, or null before that is submitted. If it has finished, it has failed. */
+  /**
+   * The `beforeRollout` task, or null if it has not been submitted yet. A success removes the gate,
+   * so if this task is finished, it has failed.
+   */
   readonly taskId: TaskId | null;
-  /** The rollouts of direct and indirect dependencies in its file, which must succeed first. */
+  /**
+   * The versions of direct and indirect dependencies that were applied in the same file. Their
+   * rollouts must succeed first.
+   */
   readonly appliedWith?: readonly { readonly id: string; readonly version: number }[];
 }
 
 export interface ServiceVersion {
-  /** The paths of its image's VOLUME lines. Missing until an instance has reported them. */
+  /** The paths that the image declares with VOLUME. Missing until an instance has reported them. */
   readonly imageVolumes?: readonly string[];
   readonly number: number;
   readonly template: InstanceTemplate;
-  /** What a rollback to it restores. Its route never changes, and `scale` changes all versions. */
+  /**
+   * The settings that a rollback to this version restores. The route of a version never changes,
+   * but `scale` changes the number of replicas in all versions.
+   */
   readonly settings: ServiceSettings;
-  /** The first digest that one of its preflights or instances has reported, or null. */
+  /** The first image digest that a preflight or an instance of this version reported, or null. */
   readonly imageDigest: string | null;
-  /** The image of each node, if that has no digest: see local-images.ts. */
+  /** If the image has no repository digest, it is pinned on each node instead (local-images.ts). */
   readonly localImages?: readonly { readonly nodeId: NodeId; readonly pin: string }[];
   readonly references?: ReferenceValues;
-  /** The versions of its application's secrets, for its instances and its `beforeRollout`. */
+  /** The versions of the secrets that the instances and the `beforeRollout` task receive. */
   readonly secrets?: SecretPins;
-  /** The version that was stable at its creation, if both have one template and differ in `secrets`. */
+  /**
+   * Set if this version only rotates secrets. It names the version that was stable at the time,
+   * which has the same template and different `secrets`.
+   */
   readonly rotationOf?: number;
-  /** The token that created it, which may see its `env`. */
+  /** The token that created this version. That token may see the values in `env`. */
   readonly tokenId: string;
   readonly createdAt: ClusterTime;
-  /** A version that has one has never had an instance. */
+  /** Set while the version waits at its rollout gate. Such a version has never had an instance. */
   readonly hold?: RolloutGate;
-  /** How often in a row its instances have missed their deadline to start, and when last. */
+  /** How many instances in a row have missed their start deadline, and when that last happened. */
   readonly lateStarts?: { readonly count: number; readonly at: ClusterTime };
 }
 
-/** failed: it could not be rolled back. Its instances are still restarted, and it may still complete. */
+/**
+ * A rollout is `failed` if it went wrong and could not be rolled back. Its instances are still
+ * restarted, so the rollout may yet complete.
+ */
 export const ROLLOUT_STATES = [
   'progressing',
   'complete',
@@ -308,11 +361,16 @@ export interface Rollout {
   readonly failure: RolloutFailure | null;
   /** When `update.progressDeadline` begins to run. It may lie in the future. */
   readonly progressAt: ClusterTime;
-  /** The nodes on which a global service did not work before. They cannot fail the rollout. */
+  /**
+   * The nodes on which a global service was already broken. Failures there do not fail a rollout.
+   */
   readonly brokenNodeIds: readonly NodeId[];
 }
 
-/** What has ended a rollout: an instance or `beforeRollout`, with its last output, or the deadline. */
+/**
+ * Why a rollout has failed. The cause is either an instance or the `beforeRollout` task, whose last
+ * output is included, or else the progress deadline.
+ */
 export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
   readonly instanceId: TaskId | null;
   readonly output: string;
@@ -325,16 +383,22 @@ export interface Service extends ServiceSettings {
   readonly stableVersion: number | null;
   /** The versions that have served, latest last. A rollback drops those after its target. */
   readonly servedVersions: readonly number[];
-  /** Whether a version other than the stable one may have run, and changed data, since then. */
+  /** Whether another version may have run, and changed data, since the stable version's rollout. */
   readonly hasUnstableRun: boolean;
-  /** The nodes that have the data of a single writer. Its instances run on the first `replicas`. */
+  /**
+   * The nodes that hold the data of a single-writer service. The instances run on the first
+   * `replicas` of these nodes.
+   */
   readonly dataNodeIds: readonly NodeId[];
-  /** Set if its application has `singleNode`: that node, or null until one is chosen. */
+  /** Set if the application has `singleNode`. It is that node, or null until a node is chosen. */
   readonly applicationNodeId?: NodeId | null;
-  /** Where its replicas belong, sorted by node. Default: nowhere yet. */
+  /** The nodes on which the replicas belong, sorted by node. Missing until a replica is placed. */
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
-  /** Missing if it has no route, or has not changed since cluster version 4 (queries/routes.ts). */
+  /**
+   * Missing if the service has no route, or has not changed since the upgrade to cluster version 4
+   * (queries/routes.ts).
+   */
   readonly routeClaims?: readonly RouteClaim[];
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
@@ -343,15 +407,15 @@ export interface Service extends ServiceSettings {
   readonly beforeRolloutTaskId?: TaskId;
   /** At most one for each node. They are dropped when the rollout or the drain is over. */
   readonly preflights?: readonly Preflight[];
-  /** The latest, oldest first. */
+  /** The most recent failures of instances, oldest first. */
   readonly failures: readonly InstanceFailure[];
-  /** How many there were in all. */
+  /** The total number of failures, including those that `failures` no longer lists. */
   readonly failureCount: number;
   /** The ids of the latest restarts and rollbacks, so that a repeated request changes nothing. */
   readonly requestIds: readonly string[];
-  /** The file that changed it last. Only for a service with a volume and no application. */
+  /** The file that last changed the service. Set only if it has a volume and no application. */
   readonly origin?: FileOrigin;
-  /** It is deleted when its instances have ended. */
+  /** The service is being removed. Its record will be deleted when all instances have ended. */
   readonly isRemoving: boolean;
   readonly createdAt: ClusterTime;
   /** The revision of its last change. Health reports do not count as changes. */
@@ -365,36 +429,42 @@ export interface InstancePlacement {
   readonly nodeId: NodeId | null;
   /** The value of the `spreadBy` label, which is empty for a node without it. null for any. */
   readonly zone: string | null;
-  /** How many instances in a row have failed in its place. */
+  /** How many of this instance's predecessors have failed in a row. */
   readonly restarts: number;
 }
 
 /** The last report about an instance. */
 export interface RecordedStatus
   extends Required<Omit<InstanceStatus, 'imageDigest' | 'imageVolumes'>> {
-  /** The attempt that it is about. */
+  /** The epoch of the attempt that the report is about. */
   readonly epoch: Epoch;
-  /** Since when `health` has held. */
+  /** When `health` last changed. */
   readonly since: ClusterTime;
   /** Whether this attempt has ever been healthy. */
   readonly wasHealthy: boolean;
 }
 
-/** Belongs to the task with the same id. After a failure it stays until it is replaced. */
+/**
+ * The record of an instance, which has the same id as its task. The record of a failed instance is
+ * kept until the instance has been replaced.
+ */
 export interface Instance extends InstancePlacement {
   readonly id: TaskId;
   readonly serviceId: string;
   readonly createdAt: ClusterTime;
-  /** That of its version when it was created, until it reports another; or null. */
+  /** The version's image digest when the instance was created, until the worker reports another. */
   readonly imageDigest: string | null;
   readonly status: RecordedStatus | null;
-  /** Why it is being stopped as a failure, or null. */
+  /** If the instance is being stopped because it has failed, this says why. Otherwise null. */
   readonly failure: string | null;
   /** When its task ended in a failure, or 0. */
   readonly failedAt: ClusterTime;
 }
 
-/** unknown: its node is lost, and it may still run there. failed: it waits for its replacement. */
+/**
+ * An instance is `unknown` if its node is lost, so it may or may not be running. A `failed`
+ * instance is waiting to be replaced.
+ */
 export const INSTANCE_STATES = [
   'pending',
   'starting',
@@ -406,19 +476,27 @@ export const INSTANCE_STATES = [
 ] as const;
 export type InstanceState = (typeof INSTANCE_STATES)[number];
 
-/** One change of the controller. */
+/**
+ * One change that the service controller has planned. The state may have moved on by the time the
+ * change is applied, so several fields record what the plan has assumed.
+ */
 export interface ServiceChange {
   readonly stop: readonly {
     readonly id: TaskId;
     readonly reason: string;
     readonly isFailure?: true;
-    /** The change counts on it to end at once, and is void if it has been assigned since. */
+    /**
+     * The plan assumes that the instance is pending, and so will end at once. If the instance has
+     * been assigned since, the whole change is dropped.
+     */
     readonly isPending?: true;
-    /** It was healthy when the change was planned. Any other is kept if it is healthy by then. */
+    /**
+     * The instance was healthy in the plan. Without this flag, a healthy instance is not stopped.
+     */
     readonly isHealthy?: true;
-    /** It is kept unless the other services of its update group are still available by then. */
+    /** Stop the instance only if the other services of its update group are still available. */
     readonly needsGroup?: true;
-    /** Its replacement needs room on this node. It is kept unless that is still free, and can be taken. */
+    /** Stop the instance only if this node still has room for its replacement. */
     readonly nextNodeId?: NodeId;
   }[];
   /** A healthy instance is stopped only if this many others are still healthy by then. */
@@ -426,9 +504,9 @@ export interface ServiceChange {
   /** Failed instances to delete. */
   readonly forget: readonly TaskId[];
   readonly start: readonly InstancePlacement[];
-  /** The node to which its whole application goes, if that is still right when it is applied. */
+  /** Move the whole application to this node, provided that the move is still appropriate. */
   readonly applicationNodeId?: NodeId;
-  /** The node of each place to add, beyond those of the instances that start. */
+  /** The nodes on which to add a place for a replica, apart from the instances in `start`. */
   readonly newPlaces?: readonly NodeId[];
   /** The rollout or the removal has ended. */
   readonly isDone: boolean;
@@ -436,14 +514,17 @@ export interface ServiceChange {
   readonly hasServed: boolean;
   /** Why the rollout has missed its progress deadline, or null. */
   readonly failure: string | null;
-  /** The rollout gate or the preflights need a change, which is worked out when this one is applied. */
+  /** The rollout gate or the preflights need attention. `apply` works out what exactly to do. */
   readonly hasHoldAction?: true;
 }
 
 export const getVersion = (service: Service, number = service.version): ServiceVersion =>
   service.versions.find((version) => version.number === number) as ServiceVersion;
 
-/** The service as its instances must be now: while its version is held, it goes on as before. */
+/**
+ * Returns the service as it should be running now. While a new version is held at its rollout gate,
+ * that means the previous version and its settings.
+ */
 export function asRunning(service: Service): Service {
   const version = getVersion(service).hold?.previous ?? null;
   if (version === null) return service;
@@ -458,23 +539,25 @@ export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
 
 type Definition = Pick<ServiceVersion, 'template' | 'settings'>;
 
-/** Whether an instance of `old` may be stopped before its replacement, of `next`, serves. */
+/** Whether an update from `old` to `next` may stop an instance before its replacement serves. */
 export const stopsFirst = (next: Definition, old: Definition): boolean =>
   next.settings.update.maxUnavailable > 0 ||
   [next, old].some(({ template: { task } }) => task.exclusive || findSingleWriterData(task));
 
-/** Whether its instances must stay on `dataNodeIds`. Those of a global service never move anyway. */
+/** Whether the instances must stay on `dataNodeIds`. A global service's instances never move. */
 export const isBoundToData = (version: ServiceVersion): boolean =>
   version.settings.replicas !== null && findSingleWriterMount(version.template.task) !== undefined;
 
-/** The nodes to which its mounts bind a version. A volume has its node in a record of its own. */
+/** The nodes to which a version is tied by its mounts. Volumes record their nodes separately. */
 export const getDataNodeIds = (service: Service, { template }: ServiceVersion) =>
   findSingleWriterMount(template.task) === undefined ? [] : service.dataNodeIds;
 
 /**
- * The version that is kept at strength during an update, and restored if the update fails; or null.
- * There is none once a new version may have changed a single writer's data, unless only its secrets
- * are new.
+ * Returns the version that keeps serving during an update, and that is restored if the update
+ * fails. Returns null if there is no such version.
+ *
+ * Once a new version may have changed the data of a single-writer service, the old version is no
+ * longer safe to restore. The exception is a new version that differs only in its secrets.
  */
 export function findFallback(service: Service): ServiceVersion | null {
   const { version, stableVersion, servedVersions, rollout } = service;
@@ -492,7 +575,10 @@ export function findFallback(service: Service): ServiceVersion | null {
 export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
 const ANYWHERE: Place = { nodeId: null, zone: null };
 
-/** The task of an instance. It has one attempt, because the controller replaces it. */
+/**
+ * Returns the task of an instance. The task has only one attempt, because the controller replaces a
+ * failed instance with a new task.
+ */
 export function toInstanceSpec(
   { id: serviceId, queue, spreadBy, application = '' }: ServiceSettings,
   { template, tokenId }: Pick<ServiceVersion, 'template' | 'tokenId'>,
@@ -527,7 +613,7 @@ export function toBeforeRolloutSpec(
 ): FullSpec {
   const { template, tokenId } = getVersion(service);
   const spec = fromTemplate({ ...(template.beforeRollout as TaskTemplate), id });
-  // With `pinnedNodeId`, it would be taken for a preflight.
+  // Use a constraint, because a rollout task with `pinnedNodeId` would count as a preflight.
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
   return withOptions(spec, {
@@ -542,10 +628,13 @@ export function toBeforeRolloutSpec(
   });
 }
 
-/** The pull of an image has a limit of its own. */
+/** The timeout of a program's preflight. A container's preflight relies on the pull's timeout. */
 const PROGRAM_PREFLIGHT_MS = 60_000;
 
-/** The preflight of the desired version. It takes nothing that a job or the old instance may have. */
+/**
+ * Returns the preflight task of the desired version. The task asks for no resources, devices or
+ * volumes, because a job or the old instance may still be using them.
+ */
 export function toPreflightSpec(service: Service, nodeId: NodeId, id: TaskId): FullSpec {
   const { template, tokenId } = getVersion(service);
   const { devices, volumes, exclusive, leaseDuration, ...task } = template.task;

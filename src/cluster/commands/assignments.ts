@@ -33,7 +33,8 @@ import { endPrefetch, markInProgress } from './tasks.js';
  */
 export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
   const { state } = context;
-  // Tasks that this batch has released get their turns first, as if the batch had ended here.
+  // Earlier commands of this batch may have unblocked some tasks. Put those tasks into their queues
+  // first, as if the batch had ended here.
   if (settleLinkedTasks(state)) context.placeable = true;
   const epochs: Epoch[] = [];
   let mayPrefetch = true;

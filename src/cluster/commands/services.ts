@@ -57,18 +57,29 @@ import { abandonAttempt, addTask, cancel } from './tasks.js';
 
 type Upsert = CommandOf<'upsertService'>;
 
-/** Versions that are in use, or to which the service may return, are kept beyond this. */
+/**
+ * How many versions a service keeps. Older ones stay if they are in use or a rollback needs them.
+ */
 const MAX_VERSIONS = 10;
-/** Older versions stay while they have instances, and one record holds them all. */
+/**
+ * A version is kept for as long as it has instances. This limit bounds the size of the service's
+ * record, which holds all versions.
+ */
 const MAX_VERSIONS_IN_USE = 64;
 const MAX_REQUEST_IDS = 8;
-/** The share of the state's limit by which updates may exceed it. Instances need the rest of a tenth. */
+/**
+ * Updates of services may exceed the state's size limit by this share. The state may exceed its
+ * limit by a tenth in all, and the remainder of that tenth is left for instances.
+ */
 const RESERVED_SHARE = 0.05;
 const MIN_RESERVED_BYTES = 32 << 10;
 
 const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
 
-/** A restart or a rollback would skip what the version waits for. */
+/**
+ * Refuses a restart of, or a rollback to, a version that is still held at its rollout gate. Either
+ * command would bypass the version's `dependsOn` and `beforeRollout`.
+ */
 const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
   conflict(
     id,
@@ -97,11 +108,11 @@ function pickSettings(service: ServiceSettings): ServiceSettings {
   return { ...alwaysStored, ...(application && { application }) };
 }
 
-/** The digest with which a version starts again. */
+/** Returns the image digest to reuse when a version restarts, or null to resolve the tag again. */
 const getKeptDigest = ({ template: { task }, imageDigest }: ServiceVersion): string | null =>
   task.run.type === 'container' && task.run.pull === 'always' ? null : imageDigest;
 
-/** Returns null if the service may get another version. */
+/** Returns a conflict if too many versions are in use to add another, and otherwise null. */
 function checkVersionCount({ state }: CheckContext, id: string): Outcome | null {
   const instances = state.services.instancesOf(id).values();
   return new Set(Array.from(instances, ({ version }) => version)).size < MAX_VERSIONS_IN_USE
@@ -128,7 +139,8 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const instanceBytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
   const recordBytes = getRecordGrowth(existing, command);
-  // An update must work beside a backlog that has filled the state, so services have a reserve.
+  // Users must be able to update a service even if a backlog of tasks has filled the state, so some
+  // space is reserved for services.
   const reserveBytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * getStateLimit(state.settings));
   const isReserved =
     existing !== undefined &&
@@ -163,7 +175,10 @@ export function isServiceStored(state: ClusterState, command: Upsert): boolean {
   );
 }
 
-/** Creates or changes a service. Another template, route or value of a secret makes a new version. */
+/**
+ * Creates or changes a service. A change of the template, the route or the value of a secret
+ * creates a new version.
+ */
 export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   const existing = context.state.services.byId.get(command.settings.id);
   if (existing !== undefined && isServiceStored(context.state, command))
@@ -171,7 +186,10 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
   return checkService(context, command) ?? storeService(context, command);
 }
 
-/** Applies a command that changes something, and has passed `checkService`. It never refuses. */
+/**
+ * Stores a service. The command must change something, and must have passed `checkService`. This
+ * function never refuses a command.
+ */
 export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const { state, index } = context;
   const { template, tokenId, origin } = command;
@@ -194,13 +212,13 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   };
   if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
     service = retryGate(context, service);
-  // The instances of the current or the stable version stay if it has this template.
+  // If the current or the stable version already has this template, its instances keep running.
   const alike = [service.version, service.stableVersion]
     .flatMap((number) => service.versions.find((each) => each.number === number) ?? [])
     .filter((each) => isSame(each.template, template));
   const twin = alike.find((each) => isUpToDate(state, each, template));
   if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
-    // New values of secrets alone bring no new image.
+    // If only the values of secrets have changed, the new version keeps the same image.
     const source = twin ?? alike[0];
     const imageDigest = twin?.imageDigest ?? (source ? getKeptDigest(source) : null);
     const gate = twin ? twin.hold : createGate(context, command, existing);
@@ -221,7 +239,10 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   return { code: 'ok', revision: index };
 }
 
-/** The gate of a version with a new template, unless it has nothing to wait for. */
+/**
+ * Creates the rollout gate for a version with a new template. Returns undefined if the version has
+ * nothing to wait for.
+ */
 function createGate(
   { state }: ApplyContext,
   { settings, template }: Upsert,
@@ -243,14 +264,20 @@ function createGate(
   return { previous: gate ? gate.previous : existing.version, taskId: null };
 }
 
-/** Begins the rollout of a held version again. A task that can still succeed is not repeated. */
+/**
+ * Restarts the rollout of a version that is held at its gate. If the `beforeRollout` task is still
+ * under way, the rollout waits for that task instead of submitting another.
+ */
 function retryGate(context: ApplyContext, service: Service): Service {
   const isUnderWay = findBeforeRollout(context.state, service)?.status.cancelRequested === false;
   const rollout = beginRollout(context, service.id);
   return { ...(isUnderWay ? service : withAwaitedTask(service, null)), rollout };
 }
 
-/** With `isScale`, the number of replicas also holds after a rollback. */
+/**
+ * Returns the service with new settings. With `isScale`, the new number of replicas is written to
+ * all versions, so that a rollback does not undo the scaling.
+ */
 function withSettings(
   context: ApplyContext,
   service: Service,
@@ -265,7 +292,7 @@ function withSettings(
     const isScaled = isScale && replicas !== null && each.settings.replicas !== null;
     return isScaled ? { ...each, settings: { ...each.settings, replicas } } : each;
   });
-  // A single writer with fewer replicas keeps those that serve.
+  // When a single-writer service is scaled down, it keeps the nodes whose instances are healthy.
   const isShrinking = (replicas ?? 0) < (service.replicas ?? 0);
   const healthy = observeAll(state, id).filter((each) => isShrinking && each.state === 'healthy');
   const serving = new Set(healthy.map(({ nodeId }) => nodeId));
@@ -336,7 +363,7 @@ function addVersion(
   };
 }
 
-/** The commands of users for a service that exists. */
+/** Applies a user's command to scale, restart, roll back or remove an existing service. */
 export function changeService(
   context: ApplyContext,
   command: CommandOf<'scaleService' | 'restartService' | 'rollbackService' | 'removeService'>,
@@ -403,7 +430,10 @@ export function changeService(
   return ok;
 }
 
-/** The values that the target had may be revoked. If others serve now, a copy of it gets those. */
+/**
+ * Rolls a service back to `target`. The secrets that `target` used may have been revoked since. If
+ * the service now runs with other values, it gets a copy of `target` that uses those values.
+ */
 function rollBack(context: ApplyContext, service: Service, target: ServiceVersion): Service {
   const pins = pinSecrets(context.state, target.template, getServingPins(service));
   const restored = restoreVersion(context, service, target);
@@ -418,7 +448,10 @@ function rollBack(context: ApplyContext, service: Service, target: ServiceVersio
   );
 }
 
-/** Applies a change of the controller, unless the service has changed since it was planned. */
+/**
+ * Applies a change that the service controller has planned. If the service has changed since the
+ * plan was made, the command is stale and does nothing.
+ */
 export function reconcileService(
   context: ApplyContext,
   { id, revision, change }: CommandOf<'reconcileService'>,
@@ -438,13 +471,15 @@ export function reconcileService(
     if (nodeId !== null) setApplicationNode(context, member.application as string, nodeId);
     return { code: 'ok', revision: index };
   }
-  // A node on which an old instance has recovered has a say in the rollout after all.
+  // A node on which the service was already broken cannot fail the rollout. If the old instance on
+  // such a node has recovered, failures on that node count again.
   const before = services.byId.get(id) as Service;
   const brokenNodeIds = new Set(before.rollout.brokenNodeIds);
   for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
     if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
       brokenNodeIds.delete(each.nodeId as NodeId);
-  // An instance that the scheduler has just placed gets its place before it can be stopped.
+  // The scheduler may just have assigned an instance to a node. Record that place before any
+  // instance is stopped, so that the place is not forgotten.
   if (change.newPlaces || change.stop.length > 0) putWithPlaces(context, before, change.newPlaces);
   stopInstances(context, id, change);
   const service = services.byId.get(id) as Service;
@@ -473,7 +508,8 @@ export function reconcileService(
   else if (!service.isRemoving) putService(context, completeRollout(changed));
   else {
     services.remove(id);
-    // With its last service, an application loses its node.
+    // When the last service of a single-node application is removed, the application is no longer
+    // tied to its node.
     if (service.applicationNodeId !== undefined) state.queues.observer?.applicationMoved();
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
@@ -519,10 +555,12 @@ function stopInstances(
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
-    // If its node was lost since the plan, it may still serve, and must be planned again.
+    // If the instance's node was lost after the plan was made, the instance may still be serving.
+    // Leave the decision to the next plan.
     if (current === 'failed' || (current === 'unknown' && isHealthy)) continue;
     if (current === 'healthy') {
-      // Keep it if other instances have failed since the plan, or if this one has begun to serve.
+      // Keep the instance if others have failed since the plan was made, or if this instance has
+      // become healthy since then.
       if (healthy <= minHealthy || !isHealthy) continue;
       if (needsGroup && awaitedMember !== undefined) continue;
       if (nextNodeId !== undefined) {
@@ -567,7 +605,7 @@ function startInstance(
   const id = findFreeId(context, service.id);
   const version = getVersion(service, placement.version);
   const spec = toInstanceSpec(service, version, placement, id);
-  // Of two services that have planned for the same port, the first in the log gets it.
+  // If two services have planned to use the same port, the command that is first in the log wins.
   if (placement.nodeId !== null && state.services.findPortHolder(placement.nodeId, spec)) return;
   if (!hasRoomForInstance(state, spec)) return;
   addTask(context, spec, null);

@@ -59,7 +59,7 @@ import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
 import { countAttempt } from './tries.js';
 
-/** What a task takes over from the one that it replaces, or from its own life before a retry. */
+/** What a new task inherits from the task that it replaces, or a retried task from its last run. */
 export interface CarriedOver {
   readonly status: Partial<TaskStatus>;
   readonly queuedSeq?: number;
@@ -68,14 +68,14 @@ export interface CarriedOver {
   readonly previousState?: TaskState;
 }
 
-/** A member of a workflow or array is placed by the application of that. */
+/** A member of a workflow or array inherits its parent's application, which affects placement. */
 function withApplication({ tasks }: ClusterState, spec: FullSpec): FullSpec {
   const parent = spec.own.links?.parent;
   const application = parent && tasks.get(parent)?.options.application;
   return application ? withOptions(spec, { application }) : spec;
 }
 
-/** Enqueues a task whose id no unfinished task has. */
+/** Creates a task and enqueues it. No unfinished task may have the same id. */
 export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
   const created = createTask(
@@ -104,8 +104,9 @@ export function requeue(context: ApplyContext, task: TaskEntry): void {
 }
 
 /**
- * Holds the task's queue or group, if its handler asks for that. Returns the task's own delay. Under
- * a hold it needs none, so `resume` frees it too.
+ * A handler that postpones its task can ask for the whole queue or group to be held too. This
+ * function applies that hold, and returns the delay of the task itself. The delay is 0 if there is
+ * a hold, so that `resume` frees this task together with the others.
  */
 export function applyDelay(
   { state: { queues, nowMs } }: ApplyContext,
@@ -126,26 +127,33 @@ export function markInProgress(context: ApplyContext, task: TaskEntry): void {
     changeTask(context, task, { inProgress: true, begunPlace: begunPlace || FIRST_PLACE });
 }
 
-/** Whether the end of a task must wait for its children. A forced cancel waits for nothing. */
+/** Whether a task must wait for its children to stop. Children cancelled by force do not count. */
 const waitsForChildren = (state: ClusterState, task: TaskEntry): boolean =>
   task.status.inProgress &&
   listOpenChildren(state, task).some(
     ({ id }) => state.graph.workflows.get(id)?.record.stop?.level !== STOP_LEVELS.force,
   );
 
-/** Only marks their workflows, so a deep tree is cancelled in slices (workflows.ts). */
+/**
+ * Cancels the children of a task. This only marks their workflows as stopped. workflows.ts then
+ * cancels the members in slices, so that a deep tree cannot block the manager.
+ */
 export function cancelChildren(
   context: ApplyContext,
   task: TaskEntry,
   reason: string,
   force = false,
 ): void {
-  // Sorted, because a restart may list them in another order, which the events would show.
+  // A manager that has restarted may list the children in another order. Sort them, so that all
+  // managers record the same events.
   const workflows = listOpenChildren(context.state, task).sort((a, b) => a.queuedSeq - b.queuedSeq);
   for (const { id } of workflows) cancel(context, id, `its parent ${task.id} ${reason}`, force);
 }
 
-/** Lets a pending task take its unique key or wait for it, or makes it give up that wait. */
+/**
+ * With `isClaimed`, a pending task takes its unique key, or begins to wait for the key. Without
+ * `isClaimed`, the task gives up its claim.
+ */
 export function setKeyClaim(context: ApplyContext, task: TaskEntry, isClaimed: boolean): void {
   const { state } = context;
   const { uniqueKeys } = state;
@@ -196,7 +204,11 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
   return { code: 'ok', revision: index };
 }
 
-/** A retried task with links may have to wait for others first, so it is cancelled at once. */
+/**
+ * Whether a cancel should let the task's handler run, so that the handler can undo its steps. A
+ * task with links that has not run since it was retried may still have to wait for other tasks, so
+ * such a task is cancelled at once instead.
+ */
 export const mayUndo = (task: TaskEntry): boolean =>
   hasHistory(task) &&
   (task.status.inProgress || task.own.links === null) &&
@@ -204,8 +216,8 @@ export const mayUndo = (task: TaskEntry): boolean =>
   !isBeforeRollout(task.options);
 
 /**
- * Tells the handler of a cancel or a missed deadline through its history. The task goes on until the
- * handler ends.
+ * Records a cancel or a missed deadline in the task's history, where the handler will see it. The
+ * task stays unfinished until the handler has undone its work and ended.
  */
 export function beginUndo(
   context: ApplyContext,
@@ -224,19 +236,23 @@ export function beginUndo(
     cancel(context, id, `its parent ${task.id} ${what}`);
 }
 
-/** Only an instance can be. No worker would report its end. */
+/**
+ * Whether the task is still assigned to a lost node, which only happens to instances of services.
+ * No worker is there to report that such a task has stopped.
+ */
 const isOnLostNode = ({ nodes }: ClusterState, { id, status }: TaskEntry): boolean => {
   const node = nodes.get(status.nodeId as NodeId);
   return node?.state === 'lost' && node.assigned.has(id);
 };
 
-/** Lets workflows.ts end its members, and then the workflow itself. */
+/** Marks a workflow as stopped. workflows.ts will end the members, and then the workflow. */
 export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Stop): void {
   const { state } = context;
   const { graph, uniqueKeys } = state;
   const entry = graph.workflows.get(task.id) as WorkflowEntry;
   const { stop } = entry.record;
-  // No member survives in a workflow that may not start, because it would wait for that.
+  // Some members, such as cleanup tasks, normally survive a stop. If the workflow is not allowed to
+  // start yet, they would keep waiting for it to start, so stop all members.
   const level = entry.isOpen ? wanted.level : Math.max(wanted.level, STOP_LEVELS.all);
   if (stop !== null && stop.level >= level) return;
   const first = stop === null || stop.level === STOP_LEVELS.failFast ? wanted : stop;
@@ -249,8 +265,8 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Sto
 }
 
 /**
- * Asks the worker to stop, for the cause in `changes`. The task keeps its slots, key and limits
- * until the attempt ends.
+ * Asks the worker to stop the current attempt. `changes` must record the cause of the stop. The
+ * task keeps its slots and its unique key, and counts towards limits, until the attempt has ended.
  */
 export function requestStop(
   context: ApplyContext,
@@ -272,7 +288,10 @@ function sendStop(
   events.push({ type: 'stop', nodeId: nodeId as NodeId, taskId: task.id, epoch, reason });
 }
 
-/** The task's `prefetch` once its attempt waits no more. `outcome` is null if that attempt goes on. */
+/**
+ * Returns the task's new `prefetch` state when its attempt stops waiting for a slot. `outcome` is
+ * null if the attempt has not ended, for example because it has started to run.
+ */
 export function endPrefetch(
   { status: { prefetch } }: TaskEntry,
   outcome: AttemptOutcome | null,
@@ -294,7 +313,10 @@ export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch:
   return { code: 'ok', revision: index };
 }
 
-/** `output` becomes the attempt's result if the attempt ends without a report. */
+/**
+ * Marks an attempt that should have stopped by now as stuck. If the attempt later ends without a
+ * report from its worker, `output` becomes its result.
+ */
 export function markStuck(
   context: ApplyContext,
   task: TaskEntry,
@@ -306,9 +328,12 @@ export function markStuck(
 }
 
 /**
- * Ends an attempt whose code may still be running. An exclusive attempt is only taken off its node,
- * so that its lease is not renewed. Its task keeps its unique key, and still counts towards limits,
- * until `expireLease`. For other attempts, `delayMs` replaces the backoff.
+ * Ends an attempt whose code may still be running, for example on a lost node. `delayMs` replaces
+ * the backoff before the next attempt.
+ *
+ * An exclusive task must never run twice at once, so its attempt is only taken off its node, which
+ * stops the renewal of its lease. The task keeps its unique key, and still counts towards limits,
+ * until `expireLease` ends the attempt.
  */
 export function abandonAttempt(
   context: ApplyContext,
@@ -341,9 +366,12 @@ export function expireLease(context: ApplyContext, id: TaskId, expectedEpoch: Ep
 }
 
 /**
- * Ends the current attempt, and decides what that costs the task (docs/decisions/attempts.md). A success
- * counts even if a cancel was requested meanwhile, but not after the deadline. `last` forbids
- * another attempt after one that counts, and `delayMs` replaces the backoff.
+ * Ends the current attempt, and decides whether the task finishes or runs again
+ * (docs/decisions/attempts.md). A success counts even if a cancel was requested in the meantime,
+ * but a success after the deadline does not.
+ *
+ * With `last`, the task is not retried, unless the outcome is one that costs no attempt. `delayMs`
+ * replaces the backoff.
  */
 export function endAttempt(
   context: ApplyContext,
@@ -358,7 +386,8 @@ export function endAttempt(
   const result = reported ?? task.status.result;
   const open = lastAttempt(task);
   const { undoReason, cancelRequested, deadlineMissed } = task.status;
-  // A handler that undoes its work without a cancel has missed its deadline.
+  // If the handler was undoing its work although nobody cancelled the task, the cause was a missed
+  // deadline.
   const endsLate =
     undoReason !== null && !cancelRequested && (outcome === 'cancelled' || outcome === 'succeeded');
   const isExcused = outcome === 'lost' && task.status.prefetch === 'waiting';
@@ -421,7 +450,10 @@ export function endAttempt(
   }
 }
 
-/** Keeps the output of an attempt. A full state only notes the node that has it, while that fits. */
+/**
+ * Stores the output of an attempt that has ended. If the cluster state is full, only the id of the
+ * node that has the output is stored. If not even that fits, nothing is stored.
+ */
 function keepLog(
   state: ClusterState,
   { id }: TaskEntry,
@@ -438,12 +470,13 @@ function keepLog(
   state.attemptLogs.add(id, { index, attempt, epoch, nodeId, tail });
 }
 
-/** Logs leave most of what a full state may grow by to the steps. */
+/** A full state may still grow a little. Logs get a small part of that room, and steps the rest. */
 const LOG_OVERDRAFT = 0.01;
 
 /**
- * The lost attempts that count. Each newly finished step renews the budget. The loss of a prefetched
- * attempt that may not have started never counts, and is always the task's first.
+ * Returns how many lost attempts count towards `maxLostAttempts`. The count starts again whenever
+ * the handler finishes a new step. A prefetched attempt that was lost while it may still have been
+ * waiting for a slot never counts. Only the first attempt of a task can be prefetched.
  */
 export const countLosses = ({ status }: TaskEntry): number =>
   status.lostAttempts -
@@ -456,7 +489,10 @@ const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
       countLosses(task) < task.options.maxLostAttempts
     : task.status.attempt < attemptLimit(task);
 
-/** Whether the attempt before the latest one was lost, since the last manual retry or step. */
+/**
+ * Whether the previous attempt was lost too. A loss is ignored if the task has since been retried
+ * by hand or has finished a step.
+ */
 export function wasLostBefore(task: TaskEntry): boolean {
   const { attempts, retriedAt } = task.status;
   const before = attempts.at(-2);
@@ -471,7 +507,7 @@ function computeBackoff({ id, options, status }: TaskEntry, attempt: number): nu
   return Math.round(delayMs * (1 - jitter * seededRandom(hashString(id), status.epoch)));
 }
 
-/** A pseudo-random 0 <= n < 1, the same on every replica, that spreads out retries. */
+/** Returns the jitter of a backoff: a pseudo-random 0 <= n < 1 that is the same on all managers. */
 function seededRandom(hash: number, seed: Epoch): number {
   let mixed = Math.imul(hash ^ seed, 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b);
@@ -480,10 +516,13 @@ function seededRandom(hash: number, seed: Epoch): number {
 
 const SHORT_REASON_BYTES = 100;
 
-/** Reports are never rejected, so in a full state a requeued task's history is truncated. */
+/**
+ * Drops all attempts but the last, and shortens its reason. A worker's report cannot be rejected
+ * when the state is full, so this keeps retries from making the state grow further.
+ */
 function shortenAttempts(context: ApplyContext, task: TaskEntry): void {
   const last = task.status.attempts.at(-1) as Attempt;
-  // Copied, because a slice would keep the whole text in memory.
+  // Copy the bytes, because a slice of a string would keep the whole string in memory.
   const reason = last.reason && Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
   changeTask(context, task, { attempts: [{ ...last, reason, errors: NEW_ATTEMPT.errors }] });
 }
@@ -509,9 +548,11 @@ function finishClosing(context: ApplyContext, task: TaskEntry): void {
 }
 
 /**
- * Finishes a task. `reason` becomes its error if it did not succeed and the result has none. A task
- * with unfinished children cancels them, and is `closing` until they have stopped. So whatever waits
- * for a task also waits for all its descendants.
+ * Finishes a task. If the task did not succeed and its result has no error, `reason` becomes the
+ * error.
+ *
+ * If the task has unfinished children, they are cancelled, and the task is `closing` until they
+ * have stopped. This way, anything that waits for a task also waits for all of its descendants.
  */
 export function finishTask(
   context: ApplyContext,
@@ -609,8 +650,9 @@ export function finishTask(
 }
 
 /**
- * Until when the queues of a workflow keep jobs with this outcome, or 0. The workflow is kept at
- * least as long, because its members cannot be retried without it.
+ * Returns the time until which the queues of a workflow's members keep jobs with this outcome, or 0
+ * if they have no such setting. The workflow must be kept at least as long, because its members
+ * cannot be retried without it.
  */
 function getMembersExpiry(
   { state }: ApplyContext,
@@ -665,10 +707,10 @@ export function lastAttempt(task: TaskEntry): Attempt {
   return attempt;
 }
 
-/** The attempts of the task, with this in place of the open one. */
+/** Returns the task's attempts, with the current attempt replaced by `attempt`. */
 export const withLastAttempt = (task: TaskEntry, attempt: Attempt): readonly Attempt[] =>
   task.status.attempts.with(-1, attempt);
 
-/** The attempts of the task, with the reason for which the open one is being stopped. */
+/** Returns the task's attempts, with a note on the current attempt of why it is being stopped. */
 export const withReason = (task: TaskEntry, reason: string): readonly Attempt[] =>
   withLastAttempt(task, { ...lastAttempt(task), reason });

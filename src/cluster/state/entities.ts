@@ -51,7 +51,7 @@ import { dropStoredTexts } from './usage.js';
 
 /** How one kind of entity is written, restored and compared. */
 export interface EntityKind {
-  /** Its keys, which a restart reads. */
+  /** The range of keys that holds the records of this kind. A restart reads this range. */
   readonly range: KeyRange;
   /** The records that changed since the last call. */
   takeDirty(state: ClusterState): RecordChange[];
@@ -59,9 +59,10 @@ export interface EntityKind {
   records(state: ClusterState): RecordChange[];
   loader(state: ClusterState): Loader;
   /**
-   * The entities of a record for the digest, as JSON values that include what identifies them. Needed
-   * if its bytes may differ between replicas, because it is packed or spells out defaults. The
-   * result for a released cluster version must never change.
+   * Returns the entities in a record as JSON values for the state's digest. Each value includes
+   * whatever identifies its entity. A kind needs this function if the bytes of its records can
+   * differ between managers, because the records are packed or spell out defaults. The result for a
+   * released cluster version must never change.
    */
   readonly logical?: (value: Uint8Array, key: string, clusterVersion: number) => unknown[];
 }
@@ -79,7 +80,7 @@ export const NODES = collection<Node>({
   prefix: 'n',
   dirty: ({ dirty }) => dirty.nodes,
   entries: ({ nodes }) => nodes,
-  // The resources in use are not stored: they follow from the tasks.
+  // The resources in use are not stored, because a restart computes them from the tasks.
   toStored(node) {
     const { id, queues, state, draining, drainDeadline, failureRates, incarnation, session } = node;
     const { registeredAt, updatedAt, revision } = node;
@@ -132,8 +133,9 @@ export const NODE_OWNERS = collection<NodeOwner>({
 });
 
 /**
- * Everything that is stored, in restore order. A new kind of entity needs only a row here.
- * Queues come before tasks, because `ordered` decides which tasks join a group.
+ * Every kind of entity that is stored, in the order in which a restart loads them. A new kind needs
+ * only a row here. Queues are loaded before tasks, because a queue's `ordered` setting decides
+ * which tasks join a group.
  */
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton<codec.AccessRecord>({
@@ -334,13 +336,13 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   }),
 ];
 
-/** The kind that has this key, or undefined for a payload or a pack of events. */
+/** Returns the kind that a key belongs to, or undefined for a payload or a pack of events. */
 export const findEntityKind = (key: string): EntityKind | undefined =>
   ENTITY_KINDS.find(({ range }) => key >= range.gte && key < range.lt);
 
 /**
- * The entities of a record as canonical texts (logical.ts). Returns null if it is not JSON or cannot
- * be decoded: then its bytes are its content.
+ * Returns the entities in a record as canonical texts (logical.ts). Returns null if the record is
+ * not JSON or cannot be decoded. The caller then uses the record's bytes as they are.
  */
 export function readLogical(
   key: string,
@@ -360,7 +362,7 @@ interface Singleton<Stored> {
   readonly key: string;
   /** The flag in `state.dirty` that asks for a write. */
   readonly flag: 'access' | 'paused';
-  /** What is stored as JSON. null deletes the record. */
+  /** Returns the value to store as JSON, or null to delete the record. */
   toStored(state: ClusterState): Stored | null;
   load(state: ClusterState, stored: Stored): void;
 }
@@ -389,14 +391,17 @@ interface Collection<Id, Entity> {
   /** The entities to write or, with null, to delete. */
   dirty(state: ClusterState): Map<Id, Entity | null>;
   entries(state: ClusterState): Iterable<[Id, Entity]>;
-  /** What is stored as JSON, if the entity in memory has more fields. */
+  /** Returns the value to store as JSON. Needed if the entity has additional fields in memory. */
   toStored?(entity: Entity): Entity;
   load(state: ClusterState, stored: Entity): void;
   /** As in EntityKind, for one entity. */
   logical?(stored: Entity, clusterVersion: number): unknown[];
 }
 
-/** A kind with one record for each entity. A number as id is written so that the keys sort by it. */
+/**
+ * A kind with one record for each entity. Numeric ids are padded, so that their keys sort in
+ * numeric order.
+ */
 function collection<Entity, Id extends string | number = string>(
   kind: Collection<Id, Entity>,
 ): EntityKind & { decode(value: Uint8Array): Entity } {
@@ -426,8 +431,9 @@ function collection<Entity, Id extends string | number = string>(
 }
 
 /**
- * Loads unfinished tasks one queuedSeq range (`groupStart`) at a time. Tasks must be enqueued in
- * order, but the large tasks of a range are stored after the others.
+ * Loads the unfinished tasks, one range of `queuedSeq` (`groupStart`) at a time. Tasks must be
+ * enqueued in order, but the large tasks of a range are stored after the others. So each range is
+ * sorted before its tasks are enqueued.
  */
 function taskLoader(state: ClusterState): Loader {
   let group = 0;
@@ -444,7 +450,7 @@ function taskLoader(state: ClusterState): Loader {
       if (next !== group) finishGroup();
       group = next;
       for (const stored of codec.decodePack(record)) {
-        // The tasks of one batch share the object again.
+        // Let the tasks of one batch share a single Submission object, as they did before.
         if (submitted?.revision !== stored.submitted.revision) submitted = stored.submitted;
         const task = createEntry(
           state,
@@ -479,7 +485,10 @@ function restoreEnds(
   }
 }
 
-/** Has the effect of loading the packs that `finished` was made from, but reads only dependencies. */
+/**
+ * Takes over an index of finished tasks that was built in advance. The effect is the same as
+ * loading all packs of finished tasks, but only the packs that contain a dependency are read.
+ */
 export function adoptFinished(
   state: ClusterState,
   finished: FinishedTasks,

@@ -57,44 +57,53 @@ import { Heap, setHeapIndex } from './heap.js';
 import { dueAt } from './queue.js';
 import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
 
-/** An unfinished task with links, or an EarlyEnd. */
+/** A node of the graph. It represents an unfinished task that has links, or an EarlyEnd. */
 export interface GraphNode {
   readonly id: TaskId;
   readonly queuedSeq: number;
   readonly isEarlyEnd: boolean;
   readonly edges: Edge[];
-  /** The workflow of which it is a member. */
+  /** The workflow that this task is a member of. */
   parent: WorkflowEntry | null;
-  /** The workflow for which it stands. */
+  /** Set if this task is itself a workflow. */
   workflow: WorkflowEntry | null;
-  /** Dependencies that finished up to this finishedSeq may be retried until `graceUntil`. */
+  /**
+   * After this task has been retried, the dependencies that had failed up to `retriedSeq` (a
+   * `finishedSeq`) do not end it at once. The user has until `graceUntil` to retry them too.
+   */
   retriedSeq: number;
   graceUntil: ClusterTime;
   /** How many dependencies are unfinished, or have ended early. */
   open: number;
-  /** How many edges are in these states (`getEdgeState`). */
+  /** The number of edges in each of the states that `getEdgeState` returns. */
   broken: number;
   stale: number;
   skipped: number;
   fired: number;
   aborted: number;
-  /** Whether it has a condition that needs a failure. */
+  /** Whether one of the task's conditions requires a dependency to fail. */
   needsFailure: boolean;
-  /** The highest level of its workflow's stop that it survives. */
+  /** The task keeps going if its workflow is stopped at this level or a lower level. */
   survives: number;
-  /** When the last of its dependencies finished. */
+  /** When the last of the task's dependencies finished. */
   readyAt: ClusterTime;
-  /** An attempt of it is open, or it is in progress between two. Nothing here holds it back then. */
+  /**
+   * The task has a current attempt, or is in progress between two attempts. The graph never holds
+   * back an active task.
+   */
   isActive: boolean;
   waitsForKey: boolean;
-  /** These three follow from its LinkState. `delayedUntil` is Infinity unless it is delayed. */
+  /**
+   * The next three fields mirror the task's LinkState. `delayedUntil` is Infinity unless the task
+   * is delayed.
+   */
   lacksKey: boolean;
   joined: Edge | null;
   delayedUntil: ClusterTime;
-  /** Its index in its parent's `waiting` and `admitted`, or -1. */
+  /** The node's positions in its parent's heaps `waiting` and `admitted`, or -1. */
   waitingIndex: number;
   admittedIndex: number;
-  /** When commands/workflows.ts has work to do for it, or Infinity if it has none. */
+  /** When commands/workflows.ts has work to do for this node, or Infinity if there is no work. */
   workAt: ClusterTime;
   heapIndex: number;
   isUnsettled: boolean;
@@ -106,11 +115,11 @@ export interface Edge {
   readonly on: Condition;
 }
 
-/** A task on which an unfinished one depends. */
+/** A task on which at least one unfinished task depends. */
 export interface Target {
   readonly id: TaskId;
   readonly edges: Set<Edge>;
-  /** null while it is unfinished. */
+  /** How the task has ended, or null while it is unfinished. */
   end: End | null;
 }
 
@@ -131,21 +140,22 @@ export interface WorkflowEntry {
   /** `node` and `spec` are null only during a restore. */
   node: GraphNode | null;
   spec: WorkflowSpec | null;
-  /** Its unfinished members, and how many of them are active. */
+  /** The workflow's unfinished members. `active` counts the members that are active. */
   readonly members: Set<GraphNode>;
   active: number;
   /**
-   * The pending elements of an array with `maxParallel` that are not delayed. The oldest are
-   * admitted, one for each free place. `admitted` has its newest first.
+   * For an array with `maxParallel`, these heaps hold the pending elements that are not delayed.
+   * The oldest elements are `admitted`, one for each free place, and the others are `waiting`. The
+   * newest admitted element is at the top of its heap.
    */
   readonly waiting: Heap<GraphNode>;
   readonly admitted: Heap<GraphNode>;
-  /** Whether its dependencies and its key let its members start. */
+  /** Whether the workflow's own dependencies and unique key allow its members to start. */
   isOpen: boolean;
-  /** The size of one element, and of its payload (sizes.ts). */
+  /** The size of one array element, and the size of that element's payload (sizes.ts). */
   elementBytes: number;
   elementPayloadBytes: number;
-  /** The queue of its elements. */
+  /** The queue of the array's elements. */
   queue: string;
 }
 
@@ -194,20 +204,23 @@ export class TaskGraph {
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<TaskId, WorkflowRecord | null>();
   readonly dirtyEarlyEnds = new Map<TaskId, EarlyEnd | null>();
-  /** In a total order, so that all replicas do the same work in a batch. */
+  /**
+   * The nodes that have work to do. Their order is total, so that all managers do the same work in
+   * a batch.
+   */
   readonly pendingWork = new Heap<GraphNode>(
     (a, b) => (a.workAt === b.workAt ? olderFirst(a, b) : a.workAt < b.workAt),
     setHeapIndex,
   );
-  /** Tasks that may have to enter or leave their queue. The content may differ between replicas. */
+  /** Tasks that may have to enter or leave their queue. This heap may differ between managers. */
   readonly unsettled = new Heap<GraphNode>(olderFirst);
-  /** The size of the elements that are not tasks yet, and of their payloads. */
+  /** The space that is reserved for array elements that have not been created as tasks yet. */
   reservedBytes = 0;
   readonly reservedBytesByQueue = new Map<string, number>();
   reservedPayloadBytes = 0;
   earlyEndBytes = 0;
 
-  /** When the next batch has work to do here; Infinity if never. */
+  /** The time at which the graph next has work for a batch, or Infinity if there is no work. */
   get dueAt(): ClusterTime {
     return this.unsettled.first === undefined ? (this.pendingWork.first?.workAt ?? NEVER) : 0;
   }
@@ -224,7 +237,9 @@ export class TaskGraph {
     this.refresh(node);
   }
 
-  /** Called when an unfinished task is assigned, is pending again, or has another LinkState. */
+  /**
+   * Called when an unfinished task is assigned, becomes pending again, or changes its LinkState.
+   */
   onChanged(task: Task, findEnded: FindEnded = null): void {
     const node = this.nodes.get(task.id) as GraphNode;
     this.#read(node, task, findEnded);
@@ -262,7 +277,10 @@ export class TaskGraph {
     return isUnexpanded && String(index) === id.slice(colon + 1) ? entry : null;
   }
 
-  /** Called before `add` for the task of a workflow. `previous` is its last result, if retried. */
+  /**
+   * Must be called before `add` if the task is a workflow. When a workflow is retried, `previous`
+   * is the result of its last run.
+   */
   openWorkflow(id: TaskId, spec: WorkflowSpec, previous: Tally | null): void {
     const record: WorkflowRecord = {
       id,
@@ -354,7 +372,7 @@ export class TaskGraph {
     for (const node of this.nodes.values()) this.refresh(node);
   }
 
-  /** Called for every task that finishes. PERF: two comparisons if nothing here concerns it. */
+  /** Called whenever a task finishes. PERF: without any links, this costs only two comparisons. */
   onFinished(task: Task): void {
     if (task.own.links !== null) this.#remove(task);
     if (this.targets.size > 0) this.setEnd(task.id, task);
@@ -374,13 +392,16 @@ export class TaskGraph {
     this.update(parent, { causedBy: record.causedBy === cause ? null : record.causedBy });
   }
 
-  /** Tells the dependents of a task, if it has any, that it has finished or, with null, runs again. */
+  /** Tells a task's dependents that the task has finished or, if `finished` is null, runs again. */
   setEnd(id: TaskId, finished: Task | null): void {
     const target = this.targets.get(id);
     if (target !== undefined) this.#changeEnd(target, finished && this.#toEnd(finished));
   }
 
-  /** Without `findEnded`, the dependencies must have their targets, except during a restore. */
+  /**
+   * Adds an early end. If `findEnded` is null, each dependency must already be in `targets`, except
+   * during a restore.
+   */
   addEarlyEnd(earlyEnd: EarlyEnd, findEnded: FindEnded = null): void {
     const { id, queuedSeq, waitsFor } = earlyEnd;
     const node = createNode(id, queuedSeq, true);
@@ -402,7 +423,9 @@ export class TaskGraph {
     if (target?.end != null) this.#changeEnd(target, { ...target.end, isEarly: false });
   }
 
-  /** Updates what follows from the counters of a node. */
+  /**
+   * Recomputes everything that depends on a node's counters, such as when the node has work to do.
+   */
   refresh(node: GraphNode): void {
     const { workflow } = node;
     const workAt = this.#getWorkAt(node);
@@ -449,7 +472,7 @@ export class TaskGraph {
     this.reservedPayloadBytes += sign * entry.record.unexpanded * entry.elementPayloadBytes;
   }
 
-  /** Copies to a node what can change in its task. */
+  /** Copies the fields that can change from a task to its node. */
   #read(node: GraphNode, task: Task, findEnded: FindEnded): void {
     const { lacksKey = false, joined, isDelayed } = task.own.links as TaskLinks;
     const isActive = task.status.state !== 'pending' || task.status.inProgress;
@@ -499,7 +522,7 @@ export class TaskGraph {
     for (const edge of target.edges) count(edge, -1);
     target.end = end;
     for (const edge of target.edges) count(edge, 1);
-    // A node can have two edges to one task, and both must be counted first.
+    // A node can have two edges to the same task, so update all counters before any refresh.
     for (const edge of target.edges) this.refresh(edge.node);
   }
 
@@ -548,7 +571,10 @@ export class TaskGraph {
     }
   }
 
-  /** Updates whether an element waits for a place of `maxParallel`, and gives out the places. */
+  /**
+   * For an array with `maxParallel`: updates whether this element is waiting for a place, and gives
+   * the free places to the oldest waiting elements.
+   */
   #queueForPlace(entry: WorkflowEntry, node: GraphNode): void {
     const { members, waiting, admitted } = entry;
     waiting.delete(node.waitingIndex);
@@ -568,7 +594,7 @@ export class TaskGraph {
   }
 }
 
-/** Whether it is an array with `maxParallel`. */
+/** Whether the workflow is an array with `maxParallel`. */
 export const hasPlaces = ({ spec }: WorkflowEntry): boolean => spec?.array?.maxParallel != null;
 
 export const toEarlyEnd = ({ id, queuedSeq }: GraphNode, edges: readonly Edge[]): EarlyEnd => ({
@@ -580,9 +606,13 @@ export const toEarlyEnd = ({ id, queuedSeq }: GraphNode, edges: readonly Edge[])
 export const isOpenEdge = ({ target: { end } }: Edge): boolean => end === null || end.isEarly;
 
 /**
- * What the end of a dependency means for its dependent; null if nothing. broken: it ends. stale: it
- * ends unless the dependency is retried. fired: the failure that it needs has occurred. aborted: a
- * cancel has occurred in place of that failure.
+ * Returns what the end of a dependency means for the dependent task, or null if it has no effect.
+ *
+ * - broken: The dependent task ends.
+ * - stale: The dependent task ends, unless the dependency is retried in time.
+ * - skipped: The dependency was skipped, so the dependent task will be skipped too.
+ * - fired: The task needs the dependency to fail, and the dependency has failed.
+ * - aborted: The task needs the dependency to fail, but the dependency was cancelled.
  */
 export function getEdgeState({ node, target: { end }, on }: Edge) {
   if (end === null) return null;
@@ -601,25 +631,31 @@ function count(edge: Edge, sign: 1 | -1): void {
   if (state !== null) node[state] += sign;
 }
 
-/** The stop of its workflow, if that reaches the node. */
+/** Returns the stop of the node's workflow, or null if there is none or the node survives it. */
 export function getStop({ parent, survives }: GraphNode): Stop | null {
   const stop = parent?.record.stop ?? null;
   return stop !== null && stop.level > survives ? stop : null;
 }
 
-/** Whether the node is skipped once its dependencies have ended. A cancel by failFast is a failure. */
+/**
+ * Whether the node will be skipped once its dependencies have ended. A dependency that `failFast`
+ * has cancelled counts as a failure.
+ */
 function isSkipped({ skipped, needsFailure, fired, aborted, parent }: GraphNode): boolean {
   const isAborted = aborted > 0 && parent?.record.stop?.level === STOP_LEVELS.failFast;
   return skipped > 0 || (needsFailure && fired === 0 && !isAborted);
 }
 
-/** Whether the retry of its workflow has reopened the node, and has not reached all that follows. */
+/**
+ * A workflow is retried member by member. A member that has been reopened must wait until the retry
+ * has also visited all the members that come after it.
+ */
 export const waitsForRetry = ({ parent, queuedSeq }: GraphNode): boolean =>
   parent?.record.retry != null &&
   parent.spec?.array === undefined &&
   queuedSeq > parent.record.retry.afterSeq;
 
-/** Whether anything but its dependencies and its own key keeps the node from starting. */
+/** Whether the node's workflow keeps it from starting, regardless of its dependencies and key. */
 export const isHeldByWorkflow = (node: GraphNode): boolean =>
   node.waitingIndex >= 0 ||
   node.parent?.isOpen === false ||
@@ -632,7 +668,10 @@ const mustWait = (node: GraphNode): boolean =>
 export const isHeld = (node: GraphNode): boolean =>
   !node.isActive && (node.workflow !== null || node.lacksKey || mustWait(node));
 
-/** Whether a member must look at its unique key, or at the end of the task that it has joined. */
+/**
+ * Whether a member is now ready to claim its unique key, or to take over the outcome of the task
+ * that it has joined.
+ */
 export const needsKeyCheck = (node: GraphNode): boolean =>
   node.lacksKey &&
   node.joined?.target.end !== null &&
@@ -646,7 +685,10 @@ export function isDone(node: GraphNode): boolean {
   return record.stop !== null || !(node.waitsForKey || node.lacksKey || mustWait(node));
 }
 
-/** When a dependency or its workflow ends or stops the node; Infinity if neither does. */
+/**
+ * Returns when the node must be ended because of a dependency or because its workflow has stopped.
+ * Returns Infinity if there is no reason to end it.
+ */
 export function getEndAt(node: GraphNode): ClusterTime {
   const stop = getStop(node);
   const level = node.workflow?.record.stop?.level ?? 0;

@@ -69,18 +69,21 @@ import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
 const STOP_WAIT_MS = 1000;
 /** The maximum length of an iteration, so that timers and sockets are served too. */
 const MAX_ITERATION_MS = 2 * SLICE_MS;
-/** Duties without a deadline of their own are looked at this often, or more. */
+/** The longest that an idle replica sleeps. Duties without their own deadline run this often. */
 const MAX_SLEEP_MS = 500;
-/** A read that nobody waits for: it sends heartbeats, and unlike a tick advances no timeout. */
+/**
+ * A read that nobody waits for. It makes the core send heartbeats, but unlike a tick, it does not
+ * advance any timeout.
+ */
 const HEARTBEAT_ROUND: RaftEvent = { type: 'read', context: 0 };
 
 /** One manager's copy of the cluster state, and the loop that drives its Raft core. */
 export class Replica {
   readonly config: ManagerConfig;
   readonly members: Members;
-  /** Callers may only read from it. */
+  /** Callers may read from the storage, but must not write to it. */
   readonly storagePort: Storage;
-  /** All work for workers and clients takes its turn here. */
+  /** The queue in which all work for workers and clients waits for its turn. */
   readonly work: Parts['work'];
   readonly waiters: Parts['waiters'];
   /** Changes the membership. Works on the leader only. */
@@ -95,7 +98,7 @@ export class Replica {
   readonly #parts: Parts;
   readonly #machine: Parts['machine'];
   readonly #effects: Effects = createEffects();
-  /** diverged: takes no part in Raft and writes nothing, but still reports its status. */
+  /** The phases are described at the top of this file. */
   #phase: 'new' | 'running' | 'diverged' | 'stopping' | 'stopped' | 'failed' = 'new';
   #raft: Raft | null = null;
   #iterationScheduled = false;
@@ -142,7 +145,7 @@ export class Replica {
     this.leaderChanges = parts.leaderChanges.counts;
   }
 
-  /** Loads the state and connects to the other managers. Rejects if the data is unusable. */
+  /** Loads the state and connects to the other managers. Rejects if the stored data is unusable. */
   async start(): Promise<void> {
     if (this.#phase !== 'new') throw new Error('this replica was started before; make a new one');
     await this.#machine.restore(this.#options.preload);
@@ -157,7 +160,7 @@ export class Replica {
     await this.#options.transport.start(this.#parts.transportEvents);
     this.#parts.ticker.start();
     const { voters } = recovered.base.configuration;
-    // The only voter need not wait for an election timeout.
+    // If this manager is the only voter, it does not need to wait for an election timeout.
     if (voters.length === 1 && voters[0] === this.config.serverId) this.#step({ type: 'campaign' });
     this.#wake();
   }
@@ -191,8 +194,8 @@ export class Replica {
 
   get leader(): ManagerEntry | null {
     const entry = this.members.entry(this.leaderId);
-    // If this manager has moved, use its current address: until the move is committed, the book has
-    // the old one, where another cluster may be running.
+    // If this manager has moved, use its current address. The address book keeps the old address
+    // until the move is committed, and another cluster may be running there by now.
     return entry?.id === this.config.serverId && entry.api !== this.config.at.api
       ? { ...entry, ...this.config.at }
       : entry;
@@ -204,7 +207,10 @@ export class Replica {
     this.members.onChange(listener);
   }
 
-  /** The damage and the last index to restore during a repair. Null if the log is complete. */
+  /**
+   * While the log is being repaired, this says what was damaged, and up to which index the log must
+   * be restored. It is null if the log is complete.
+   */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
     if (this.#raft?.isRepairing !== true) return null;
     return {
@@ -213,17 +219,20 @@ export class Replica {
     };
   }
 
-  /** Whether a snapshot is replacing the state, so memory and disk may differ. `read` waits. */
+  /** Whether a snapshot is replacing the state. Memory and disk may differ, so `read` will wait. */
   get isReplacing(): boolean {
     return this.#machine.replacing !== null;
   }
 
-  /** Whether it has stopped serving for good, also because it has diverged. */
+  /** Whether the replica has stopped serving for good, after a stop, a failure or a divergence. */
   get isStopping(): boolean {
     return this.#phase !== 'new' && this.#phase !== 'running';
   }
 
-  /** Whether it leads, has caught up, and has not stalled long enough for another election. */
+  /**
+   * Whether this manager leads, has applied the entries of earlier terms, and has not been stalled
+   * for so long that the others could have elected a new leader.
+   */
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks, heartbeatTicks } = this.config.timing;
     return (
@@ -249,7 +258,9 @@ export class Replica {
     return collectStats(this.#parts);
   }
 
-  /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
+  /**
+   * The Unix time in milliseconds according to the majority, since the local clock may be wrong.
+   */
   dateMs(): WallTime {
     return this.monitor.dateMs();
   }
@@ -260,13 +271,14 @@ export class Replica {
   }
 
   /**
-   * Reads a payload of a task in `state`. Throws a QuorateError if this manager cannot now.
-   * Damage is fatal, so that another manager takes over and the next start repairs it.
+   * Reads the payload of a task in `state`. Throws a QuorateError if this manager cannot read at
+   * the moment. A damaged record is a fatal error, so that another manager takes over, and the next
+   * start repairs the damage.
    */
   readonly readPayload: PayloadReader = (payload) =>
     this.#readStored(() => readPayload(this.state, payload, this.finished));
 
-  /** The same for the input, labels and headers of a task. */
+  /** Like `readPayload`, but reads the input, labels and headers of a task. */
   readonly readTexts: TextReader = (task, scanned) =>
     hasTexts(task)
       ? readTexts(this.state, task)
@@ -294,10 +306,12 @@ export class Replica {
   }
 
   /**
-   * Resolves with one outcome for each command, in order, when they are applied here. `bytes` is
-   * their approximate size as JSON. Rejects with a QuorateError: after noLeader, notBootstrapped,
-   * overloaded, storageNearlyFull and shuttingDown the commands had no effect; after outcomeUnknown
-   * they may have one.
+   * Proposes commands, and resolves when this manager has applied them, with one outcome for each
+   * command in the same order. `bytes` is the approximate size of the commands as JSON.
+   *
+   * Rejects with a QuorateError. After noLeader, notBootstrapped, overloaded, storageNearlyFull and
+   * shuttingDown, the commands have had no effect. After outcomeUnknown, they may have taken
+   * effect.
    */
   propose(
     commands: readonly Command[],
@@ -321,14 +335,19 @@ export class Replica {
     } while (this.isReplacing);
   }
 
-  /** The last index a manager synced and applied while able to vote. Reported once a second. */
+  /**
+   * Returns the last index that a manager has synced and applied while it was able to vote. Other
+   * managers report this index once a second.
+   */
   getReadyIndex(server: ServerId): number {
     return server === this.config.serverId
       ? this.#readyIndex
       : this.monitor.machines.getReadyIndex(server);
   }
 
-  /** Proposes an entry without commands. `getReadyIndex` shows whether it arrived. */
+  /**
+   * Proposes an entry without commands. Use `getReadyIndex` to see which managers have received it.
+   */
   appendEmptyEntry(): void {
     this.#enqueue([], 0, 'internal').catch(() => undefined);
   }
@@ -349,9 +368,10 @@ export class Replica {
   }
 
   /**
-   * Hands leadership over before a shutdown, if this manager leads. Resolves with whether it no
-   * longer leads: after a round trip or two, at most after two election timeouts. Keeps serving
-   * meanwhile: writes wait, and are then rejected with noLeader.
+   * If this manager leads, it hands leadership over in preparation for a shutdown. Resolves with
+   * true if the manager no longer leads. This usually takes a round trip or two, and at most two
+   * election timeouts. The manager keeps serving in the meantime, but writes are held back and then
+   * rejected with noLeader.
    */
   async handOver(): Promise<boolean> {
     if (this.#phase !== 'running' || !this.isLeader) return true;
@@ -412,7 +432,7 @@ export class Replica {
       clock.nowMs() < deadline
     ) {
       this.#wake();
-      // A real pause, because the iteration that starts the write needs the event loop.
+      // Sleep on a real timer, because the iteration that starts the write needs the event loop.
       await sleep(clock, 1);
     }
   }
@@ -488,7 +508,7 @@ export class Replica {
     this.#announceLeader();
   }
 
-  /** Whether work is in progress. That includes each change of the state, until it is on disk. */
+  /** Whether work is in progress. A change of the state counts as work until it is on disk. */
   get #isBusy(): boolean {
     const { machine, groupCommit, proposals, reads, membership } = this.#parts;
     return (
@@ -501,18 +521,19 @@ export class Replica {
     );
   }
 
-  /** The number of ticks until the first in which something may be due. */
+  /** Returns how many ticks the replica can sleep before something may be due. */
   #getIdleTicks(): number {
     if (this.#phase !== 'running' || this.#isBusy) return 1;
     const { tickMs, workerHeartbeatMs } = this.config.timing;
     const idleMs = Math.min(
       MAX_SLEEP_MS,
-      // The leader's heartbeats to workers are such a duty.
+      // The leader must wake up often enough to send its heartbeats to the workers.
       workerHeartbeatMs / 3,
       this.leadership?.getIdleMs() ?? Number.POSITIVE_INFINITY,
     );
     const { idleTicks } = this.#core;
-    // While Raft has a timeout, it must get every tick, so all must fit into one delivery.
+    // While a timeout is running, Raft must not miss a tick. So never sleep for more ticks than the
+    // ticker can deliver at once.
     const limit = Number.isFinite(idleTicks) ? MAX_CATCH_UP_TICKS - 1 : idleTicks;
     return Math.min(Math.floor(idleMs / tickMs), idleTicks, limit);
   }
@@ -550,7 +571,10 @@ export class Replica {
     return more || updatesLeft || encoded;
   }
 
-  /** No timer fires while the event loop reads sockets, and thousands may be readable. */
+  /**
+   * Sends heartbeats if their tick is overdue. Timers do not fire while the event loop is reading
+   * sockets, and with thousands of readable sockets, the followers could start an election.
+   */
   #sendOverdueHeartbeats(): void {
     const { tickMs, heartbeatTicks } = this.config.timing;
     const nowMs = this.#clock.nowMs();
@@ -601,14 +625,19 @@ export class Replica {
     }
     this.membership.tick();
     this.role.verifyIfDue(nowMs);
-    // A caller would send its commands again, behind the copy that is still on its way.
+    // Do not let proposals time out while a large entry is still being sent. The caller would
+    // submit its commands again, and the second copy would queue up behind the first.
     if (!this.#parts.heartbeatDelay.isTransferring(nowMs)) this.#parts.proposals.expire(nowMs);
     this.#parts.reads.expire(nowMs);
-    // Heartbeats must not wait for another pass over the sockets.
+    // Iterate now, so that heartbeats do not have to wait for another pass over the sockets.
     this.#iterate();
   }
 
-  /** To Raft this looks like a crash. The stored state stays as it is, as evidence. */
+  /**
+   * Stops taking part in the cluster after this manager's state has diverged. To the other
+   * managers, this looks like a crash. The stored state is left as it is, so that it can be
+   * investigated.
+   */
   #leaveService(divergence: Divergence): void {
     if (!this.#alive) return;
     this.#phase = 'diverged';

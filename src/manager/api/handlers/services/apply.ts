@@ -71,20 +71,20 @@ import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];
 
-/** The whole file goes into one log entry. */
+/** The size of a manifest is limited, because the whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;
 
 interface Item {
   readonly change: Change;
   readonly command: ManifestPart;
-  /** The tasks that it defines, with the ids of their volumes. */
+  /** The tasks that this item defines. Their volumes are given by id. */
   readonly tasks?: readonly Pick<ServiceDefinition, 'volumes'>[];
 }
 
-/** An item with its name in the file. One that has left the file has its id there. */
+/** An item with its name in the file. An item that is no longer in the file is named by its id. */
 type NamedItem = Item & { readonly name: string };
 
-/** Compares a file with the cluster, and stores it with one command. */
+/** Compares a manifest with the cluster's state, and stores the whole file with one command. */
 export async function applyManifest(
   options: HandlersOptions,
   manifest: Manifest,
@@ -148,7 +148,8 @@ export async function applyManifest(
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
   ];
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
-  // A held version waits for the dependencies in the file that has applied it last.
+  // A held version waits for the dependencies in the file that last applied it. So the file must be
+  // stored even if nothing else has changed.
   const hasHeld = command.parts.some((part) => {
     const { byId } = replica.state.services;
     const service = part.type === 'upsertService' && byId.get(part.settings.id);
@@ -168,7 +169,10 @@ export async function applyManifest(
   return { changes: changes.map(withVersion), revision };
 }
 
-/** A change of `dependsOn` replaces no instance, but workers need it for the order of their stops. */
+/**
+ * Sends the new `dependsOn` lists to the workers. Such a change replaces no instance, but a worker
+ * needs the lists in order to stop its instances in the right order.
+ */
 function sendDependencies({ state, leadership }: Replica, changes: readonly Change[]): void {
   const nodeIds = changes
     .filter(
@@ -197,7 +201,10 @@ function createNames(
   return new FileNames(state, name, caller?.queues, query.adopt && query.adopt === 'true');
 }
 
-/** The parts of the file in their order, and then what has left it. */
+/**
+ * Returns an item for each part of the file, in order, followed by an item for each service and
+ * schedule that the file no longer defines.
+ */
 async function planItems(
   options: HandlersOptions,
   manifest: Manifest,
@@ -209,7 +216,7 @@ async function planItems(
   const { replica } = options;
   const { application } = names;
   const items: NamedItem[] = [];
-  /** Returns the ids of the section. */
+  /** Adds an item for each entry in one section of the file, and returns the ids of those items. */
   async function add<Value>(
     kind: Change['kind'],
     values: Readonly<Record<string, Value>> | undefined,
@@ -274,7 +281,7 @@ async function planItems(
   return items;
 }
 
-/** The volumes to which the new and changed items write. */
+/** Returns the volumes that the new and changed items write to. */
 function listWrittenVolumes(items: readonly Item[]): Set<string> {
   const tasks = items.flatMap(({ change, tasks = [] }) => (change.action === 'none' ? [] : tasks));
   const uses = tasks.flatMap(({ volumes = [] }) => volumes);
@@ -286,7 +293,7 @@ const inSection = (kind: Change['kind'], name: string, error: unknown): unknown 
     ? fieldError([`${kind}s`, name, ...(error.path ?? [])], error.reason, 'body', error.code)
     : error;
 
-/** The error for a part that the state machine refuses, with its place in the file. */
+/** Turns the state machine's rejection of a part into an error that points to the part's field. */
 function locateRejection(
   replica: Replica,
   { schedules }: Manifest,
@@ -302,7 +309,10 @@ function locateRejection(
   return inSection(kind, name, located);
 }
 
-/** The field that the rejection of a queue or service is about. Limits are about all of it. */
+/**
+ * Returns the field that has caused the rejection of a queue or service. The path is empty if no
+ * single field is at fault, as when a limit has been reached.
+ */
 function findField({ services }: ClusterState, id: string, { code }: QuorateError): string[] {
   if (code === 'orderConflict') return ['ordered'];
   return code === 'serviceConflict' && services.byId.has(id) ? ['queue'] : [];
@@ -385,7 +395,7 @@ async function planSchedule(
   return { change, command };
 }
 
-/** A copy of a new task, with the inputs of an array under the name that they have in a file. */
+/** Copies a new task for the diff. An array's `payloads` become `inputs`, as a file calls them. */
 function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | 'array'>): object {
   const { payloads, ...range } = array ?? {};
   const inputs = payloads?.map((payload) => {
@@ -406,8 +416,9 @@ interface ScheduleFields {
 }
 
 /**
- * Prepares the versions of a schedule for their diff. A payload of JSON that differs between them
- * becomes its value, while the budget lasts. Of any other payload only the header remains.
+ * Prepares the old and the new version of a schedule for a diff. If a JSON payload differs between
+ * the versions, it is decoded so that the diff can show its value, for as long as the budget lasts.
+ * Every other payload is reduced to its header.
  */
 function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionBudget): void {
   const tasks = versions.map(
@@ -424,7 +435,7 @@ function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionB
   }
 }
 
-/** A stored schedule with the names that its fields have in a file. */
+/** Converts a stored schedule to the field names that a file uses. */
 function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFields {
   const { trigger, overlap, catchUp, startWithin, task } = schedule;
   const toFields = (spec: FullSpec) => {
@@ -447,7 +458,7 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFie
     const inputs = stored?.map((input) => (typeof input === 'string' ? input : toHeader(input)));
     return { ...view, ...contents, inputs, dependsOn: dependsOn?.length ? dependsOn : null };
   };
-  // The unique key that `overlap` implies is not the user's.
+  // `overlap` is implemented with a unique key. Hide that key, because the user did not set it.
   const own = { ...toFields(task), ...(overlap !== 'allow' && { unique: null }) };
   const members = workflowOf(task)?.members;
   const tasks = members?.map((each) => [each.id.slice(1), toFields(fromTemplate(each))] as const);
@@ -529,7 +540,10 @@ function planService(
   };
 }
 
-/** `loads` has the services that come before this one in the file. */
+/**
+ * Checks whether the service's instances would fit on the nodes. `loads` includes the services that
+ * come before this service in the file.
+ */
 function checkFit(
   state: ClusterState,
   { settings, template }: ParsedService,
@@ -537,7 +551,7 @@ function checkFit(
   loads: Map<NodeEntry, NodeLoad>,
 ): NonNullable<Change['fit']> {
   const { id, replicas, update } = settings;
-  // A volume that its writer will create does not restrict the nodes yet.
+  // A volume that will be created on first use does not restrict the choice of nodes yet.
   const volumes = volumesOf(template.task).filter(
     ({ name }) =>
       state.volumes.byName.get(name)?.state === 'created' || !state.settings.autoCreateVolumes,
@@ -591,7 +605,7 @@ function checkFit(
   return { fits: true, detail: `${desired} of ${desired} instances fit` };
 }
 
-/** Takes the instances of a service out of `loads`. */
+/** Subtracts the resources of a service's current instances from `loads`. */
 function releaseLoad(state: ClusterState, id: string, loads: Map<NodeEntry, NodeLoad>): void {
   const getLoad = (node: NodeEntry): NodeLoad => loads.get(node) ?? getInstanceLoad(node);
   for (const { id: instanceId } of state.services.instancesOf(id).values()) {

@@ -251,7 +251,7 @@ function decodeBody(
   }
 }
 
-/** The size of the body without the entries. */
+/** The size of a message's body in bytes, not counting its entries. */
 function bodyBytes(message: Message): number {
   switch (message.type) {
     case 'preVoteRequest':
@@ -297,7 +297,9 @@ function configurationBytes({ voters, outgoing, learners, next, book }: Configur
 
 const listBytes = (list: readonly ServerId[]): number => 2 + 4 * list.length;
 
-/** Returns the kind of an encoded entry without decoding it, or null if the bytes are no entry. */
+/**
+ * Returns the kind of an encoded entry without decoding it, or null if the bytes are not an entry.
+ */
 export const entryKind = (bytes: Uint8Array): EntryKind | null =>
   bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null;
 

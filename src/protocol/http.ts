@@ -47,7 +47,7 @@ const Fingerprint = Type.String({
   description: 'Only failed tasks of this error group, or retrying ones with the state retrying',
 });
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
-/** The end of the query of a list with pages. */
+/** The query parameters that all paginated lists share. */
 const PageFields = { limit: Limit, cursor: Cursor, consistency: Consistency };
 const viewpoint = Query({
   view: Type.Enum(['own', 'leader'], {
@@ -114,7 +114,10 @@ const CancelFields = {
   reason: Type.Optional(Type.String({ maxLength: 1024 })),
 };
 
-/** The schemas of each route. By default it has no query and no body. `params` follow from its path. */
+/**
+ * The schemas of each route. A route has no query and no body unless its row says so. Its `params`
+ * are derived from its path.
+ */
 const ROWS = {
   submitTask: {
     query: Query({ wait: Duration('wait', 'How long to wait for the result') }),
@@ -450,7 +453,10 @@ const ROWS = {
   listAuditEvents: {
     query: Query({
       ...events.EventFilterFields,
-      /** users: changes by people, except submits. They are kept for longer. */
+      /**
+       * `users` lists only the changes that people have made, except submits. These are kept
+       * longer.
+       */
       of: Type.Enum(['everything', 'users']),
       since: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
       ...PageFields,
@@ -458,12 +464,13 @@ const ROWS = {
     response: events.AuditResponseSchema,
   },
   watchEvents: {
-    // Unlike `Query`, this keeps the docstrings in the declarations, where the SDK's options get them.
+    // This uses `Closed` because `Query` would drop the docstrings below from the type
+    // declarations, and the SDK's options get their documentation from there.
     query: Closed({
       ...events.EventFilterFields,
-      /** The cursor of the last known event. Without it and `since`, the stream begins now. */
+      /** The cursor of the last known event. Without `after` or `since`, the stream begins now. */
       after: Cursor,
-      /** Without `after`: begin at this time, in milliseconds since 1970. */
+      /** The time at which to begin if `after` is not given, in milliseconds since 1970. */
       since: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
       /** With `no` the stream ends after the newest event. */
       follow: Type.Optional(Type.Enum(['yes', 'no'])),
@@ -521,7 +528,7 @@ type Contracts = {
   };
 };
 
-/** The source of the server's validation, the types of both sides, and the OpenAPI document. */
+/** The server's validation, the types of both sides and the OpenAPI document all come from here. */
 export const contracts = Object.fromEntries(
   Object.entries(routes).map(([name, { path }]) => [
     name,

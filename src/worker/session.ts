@@ -75,11 +75,14 @@ export interface SessionOptions {
   readonly random: Random;
   readonly logger: Logger;
   readonly onRegistered: () => void;
-  /** Called before the attempts of the same update start. `isComplete`: it is a whole set. */
+  /**
+   * Called before the attempts in the same update start. `isComplete` is true if `hosts` is the
+   * complete list, and false if it holds only changes.
+   */
   readonly onHosts: (hosts: ApplicationHosts, isComplete: boolean) => void;
-  /** Another worker serves this node. The callee must choose another `nodeId`. */
+  /** Called if another worker serves this node. The callback must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
-  /** Whether a rejected token will be replaced, so that a rejection is no reason to stop. */
+  /** Whether a rejected token will be replaced. If so, the worker does not stop at a rejection. */
   readonly expectsNewToken: boolean;
   /** The worker cannot continue. Called at most once. */
   readonly onFatal: (error: Error) => void;
@@ -90,23 +93,26 @@ export interface SessionStats extends ReportStats {
   updates: number;
 }
 
-/** Why the worker must register again. removed: by an operator. changed: its node spec. */
+/** Why the worker must register again. The top of this file describes each reason. */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
 const RETRY_MS = 100;
-/** The interval of heartbeats until a leader has named one. */
+/** The interval between heartbeats, until a leader tells the worker which interval to use. */
 const FIRST_HEARTBEAT_MS = 1500;
 const REMOVED_PAUSE_MS = 1000;
-/** The delay of the first warning that there is no leader or no registration, and the interval of later ones. */
+/**
+ * If the worker cannot find a leader or cannot register, it logs a warning after NO_LEADER_MS, and
+ * repeats the warning every NO_LEADER_AGAIN_MS.
+ */
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
 
 /**
- * Registers one worker with the leader, reads its assignments and sends its reports. After a
- * failover it does the same with the next leader. Tasks keep running while no manager can be
- * reached.
+ * Registers a worker with the leader, reads the worker's assignments, and sends its reports. After
+ * a failover, the session continues with the next leader. Tasks keep running while no manager can
+ * be reached.
  */
 export class WorkerSession {
   readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, updates: 0 };
@@ -118,33 +124,33 @@ export class WorkerSession {
   readonly #closing = new AbortController();
   readonly #finishedEpochs = new FinishedEpochs();
   readonly #sender: ReportSender;
-  /** The newest state that an assignment update of this session has shown. */
+  /** The term and revision of the newest assignment update that this session has received. */
   #latestVersion: StateVersion = { term: 0, revision: 0 };
-  /** The assignments of the last whole set that follow in later updates. */
+  /** The epochs of assignments that the last complete set has announced for later updates. */
   #laterEpochs = new Set<number>();
   #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
   #leaderAddress: string | null = null;
-  /** The number of the last registration, or null before the first. */
+  /** The session number from the last registration, or null before the first registration. */
   #session: number | null = null;
   #heartbeatMs = FIRST_HEARTBEAT_MS;
-  /** The worker's cluster and its latest timeline. The worker never registers with another. */
+  /** The worker's cluster and its latest timeline. The worker never joins a different cluster. */
   #cluster: ClusterRef | null = null;
   /** The worker wants no more assignments. */
   #leaving = false;
-  /** The process was told to end, even if the worker still takes tasks. */
+  /** The process has been told to end, although the worker may still be taking tasks. */
   #stopping = false;
-  /** The worker leaves its containers to its next process. */
+  /** The worker will leave its containers running, for the next worker process to adopt. */
   #restarting = false;
   /** The worker has changed its node spec. */
   #specChanged = false;
-  /** The code of the last rejection since the last registration. Its repeats are not logged. */
+  /** The error code of the last rejected registration, so that repeats of it are not logged. */
   #rejectedWith: string | null = null;
-  /** When to warn that registrations keep failing. null if none has failed since the last success. */
+  /** When to warn that registrations keep failing, or null if the last registration succeeded. */
   #warnAt: number | null = null;
-  /** The current registration has no capacity. */
+  /** The worker has registered without any capacity, so that it gets no more tasks. */
   #withoutCapacity = false;
-  /** The callers of `updateSpec` whose change has not been sent, and those whose change has. */
+  /** The callers of `updateSpec` that are waiting, split by whether their change has been sent. */
   readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
 
   constructor(options: SessionOptions) {
@@ -195,8 +201,9 @@ export class WorkerSession {
   }
 
   /**
-   * Registers again without capacity, so that nothing more is assigned here. Reports continue.
-   * Resolves when every earlier assignment is known here, or after `timeoutMs`.
+   * Registers again without capacity, so that the leader assigns nothing more to this node. The
+   * worker keeps sending reports. Resolves when all earlier assignments have arrived, or after
+   * `timeoutMs`.
    */
   async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
     this.#leaving = true;
@@ -207,9 +214,9 @@ export class WorkerSession {
   }
 
   /**
-   * For a process that ends now: registers the node again without capacity, and then sends all
-   * reports. In the other order the leader would assign the released tasks to this same node. Blocks
-   * until both calls complete, for at most `timeoutMs` each.
+   * Sends the last reports of a process that is about to end. It first registers the node without
+   * capacity, because the leader would otherwise assign the released tasks to this same node again.
+   * Both steps block the thread, for at most `timeoutMs` each.
    */
   reportSync(timeoutMs: number, isShutdown: boolean): void {
     this.#stopping ||= isShutdown;
@@ -245,8 +252,8 @@ export class WorkerSession {
   }
 
   /**
-   * Like `reregister`. Resolves when the cluster has stored the node spec and every earlier
-   * assignment is known here, or after close().
+   * Like `reregister`, but resolves when the cluster has stored the new node spec and all earlier
+   * assignments have arrived. It also resolves after close().
    */
   async updateSpec(): Promise<void> {
     if (this.#closing.signal.aborted) return;
@@ -261,7 +268,10 @@ export class WorkerSession {
     this.#endServing?.('lost');
   }
 
-  /** How long a stopping worker should wait for replacements, or null if no leader responds. */
+  /**
+   * Asks the leader how long a stopping worker should wait for its instances to be replaced.
+   * Returns null if no leader responds.
+   */
   async getReplacementWait(timeoutMs: number): Promise<number | null> {
     if (this.#leaderAddress === null) return null;
     const result = await this.#connection.call(
@@ -297,7 +307,10 @@ export class WorkerSession {
     this.#options.onFatal(error);
   }
 
-  /** Waits for a leader, with warnings because the addresses may be wrong. null once closed. */
+  /**
+   * Waits for a leader, and logs warnings while there is none, because the managers' addresses may
+   * be wrong. Returns null if the session has been closed.
+   */
   async #findLeader(): Promise<string | null> {
     for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
       const leader = await this.#connection.findLeader(waitMs);
@@ -321,7 +334,7 @@ export class WorkerSession {
     return null;
   }
 
-  /** Throws if the worker has no other name left. */
+  /** Switches to another node id after a conflict. Throws if the worker has no other id to try. */
   #rename(reason: string): void {
     const { nodeId } = this.#options;
     this.#options.onNodeConflict(reason);
@@ -333,8 +346,8 @@ export class WorkerSession {
   }
 
   #registration(): BodyOf<'registerNode'> {
-    // The epoch of a finished attempt must stay valid until its report is acknowledged, so it is
-    // held like one that runs.
+    // A finished attempt is declared like a running attempt until its report has been acknowledged.
+    // Otherwise, the leader would count the attempt as lost.
     const held = new Map(
       [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [
         attempt.epoch,
@@ -396,7 +409,8 @@ export class WorkerSession {
           { leader, code, detail },
         );
       this.#rejectedWith = code;
-      // Let the lease expire: a node that cannot register cannot report, so its tasks must move.
+      // Stop the heartbeats and let the lease expire. A node that cannot register cannot report
+      // either, so its tasks must move to other nodes.
       if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
         this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
@@ -412,7 +426,10 @@ export class WorkerSession {
     return null;
   }
 
-  /** A single failure is normal during a failover, but a `start()` that hangs must say why. */
+  /**
+   * Warns if registrations keep failing. A single failure is normal during a failover, but if
+   * `start()` hangs, the user needs to know why.
+   */
   #warnIfStuck(leader: string, reason: string): void {
     const nowMs = this.#clock.nowMs();
     this.#warnAt ??= nowMs + NO_LEADER_MS;
@@ -434,7 +451,8 @@ export class WorkerSession {
     this.#rejectedWith = null;
     this.#warnAt = null;
     this.#session = response.session;
-    // The cluster may have been restored to a time before children ran.
+    // The cluster may have been restored from a backup, so the cached results of children may no
+    // longer be valid.
     this.#attempts.resultCache.clear();
     this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
@@ -443,15 +461,15 @@ export class WorkerSession {
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
-      // Keep an unacknowledged outcome: the last leader may have accepted it, and repeating the
-      // report returns the decision.
+      // Keep an outcome that has not been acknowledged. The previous leader may have accepted it,
+      // and if the worker repeats the report, it learns what was decided.
       if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
       stopped++;
       this.#attempts.stop(epoch, 'superseded');
       this.#outbox.drop(epoch);
     }
-    // Only a leader with a quorum can register a node, and updates of earlier sessions are not read
-    // any more. So any version may follow.
+    // Accept any version from now on. That is safe because only a leader with a quorum can register
+    // a node, and the worker no longer reads the updates of earlier sessions.
     this.#latestVersion = { term: 0, revision: 0 };
     const message = this.#withoutCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
@@ -474,7 +492,8 @@ export class WorkerSession {
     const end = (reason: SessionEnd): void => {
       if (endReason !== null) return;
       endReason = reason;
-      // Without a session the worker would not hear of a cancel, or its own spec has changed.
+      // Return the prefetched tasks. Without a session, the worker would not hear if one of them
+      // was cancelled. And if the worker's spec has changed, they may no longer suit the node.
       this.#attempts.prefetched.handBackAll();
       // PERF: without a reason, abort() builds an exception with a stack.
       aborter.abort(reason);
@@ -530,8 +549,8 @@ export class WorkerSession {
       if (opened.kind === 'ok') {
         for await (const update of opened.lines) {
           if (signal.aborted) return 'lost';
-          // Silence counts as a failure only once the stream is open, and only if it carries
-          // heartbeats.
+          // From now on, a silent connection counts as failed, unless the leader has said that it
+          // sends no heartbeats on this stream (`quiet`).
           if (update.type === 'set')
             this.#sendHeartbeats(leader, registered, update.quiet ? undefined : registered.leaseMs);
           const endReason = this.#onUpdate(leader, update);
@@ -607,7 +626,8 @@ export class WorkerSession {
       attempts.start(assignment);
       if (this.#laterEpochs.delete(assignment.epoch)) attempts.handBack(assignment.epoch);
     }
-    // A whole set replaces changes that were missed, which may have recalled a prefetched attempt.
+    // A complete set replaces any changes that the worker has missed. One of those changes may have
+    // recalled a prefetched attempt, so return all prefetched attempts.
     if (update.type === 'set') {
       attempts.prefetched.handBackAll();
       this.#laterEpochs = new Set(update.later);
@@ -619,10 +639,12 @@ export class WorkerSession {
   }
 
   /**
-   * The node has a newer session. If an earlier attempt of this worker made it, the worker
-   * registers again. If another worker made it, the node belongs to that one, and this worker must
-   * stop. It has to know before it registers: each registration takes the attempts from the other
-   * worker, and costs their tasks an attempt.
+   * Finds out who has created the node's newer session. If it came from an earlier request of this
+   * worker, the worker can register again. If another worker created it, the node now belongs to
+   * that worker, and this worker must stop.
+   *
+   * The worker has to ask before it registers, because a registration would take the running
+   * attempts away from the other worker, and each of those tasks would lose an attempt.
    */
   async #checkTakeover(): Promise<void> {
     const { nodeId } = this.#options;
@@ -643,7 +665,8 @@ export class WorkerSession {
           this.#stopTakenOver(result.response.incarnation);
         return;
       }
-      // The node is gone, or belongs to other credentials: a registration takes nothing away.
+      // If the node is gone or belongs to other credentials, registering cannot harm another
+      // worker.
       const code = result.kind === 'rejected' ? result.problem.code : null;
       if (code === 'nodeNotFound' || code === 'nodeConflict') return;
       this.#connection.markFailed(

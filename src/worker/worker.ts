@@ -57,8 +57,8 @@ import { TaskMeter } from './task/task-meter.js';
 import { Volumes } from './volumes/volumes.js';
 
 /**
- * Counts since the worker started: its attempts by outcome, its registrations and its reports.
- * `running` is the number of attempts now.
+ * Counters since the worker started: its attempts by outcome, its registrations and its reports.
+ * `running` is the number of attempts that are running now.
  */
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 
@@ -66,22 +66,25 @@ export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly runn
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
 const ASK_LEADER_MS = 2000;
-/** How long a process that ends in a handler waits for the response to its last report. */
+/** If a handler ends the process, the worker waits this long for a response to its last report. */
 const LAST_REPORT_MS = 2000;
-/** The grace period of attempts that do not count any more. */
+/** How long attempts get to stop when the worker gives up, and their results no longer count. */
 const ABANDON_GRACE_MS = 5000;
 const SLOW_LOAD_MS = 30_000;
 const MAX_SLOTS = 100_000;
 
 /** Serves one node: runs the tasks that the leader assigns to it, and reports how they end. */
 export class Worker {
-  /** Resolves with the reason if the worker stops by itself. Stays pending after close(). */
+  /** Resolves with the reason if the worker stops by itself. It never settles after close(). */
   readonly failed: Promise<Error>;
-  /** The isolation mode, or null without programs. Rejects if the requested one is unavailable. */
+  /**
+   * The isolation mode for programs, or null if the worker runs no programs. Rejects if the
+   * requested mode is unavailable.
+   */
   readonly isolation: Promise<Isolation | null>;
   /** The user that programs run as. null for the worker's own user, or if it runs no programs. */
   readonly execUser: ExecUser | null;
-  /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
+  /** The names of the handlers. If their module cannot be loaded, both this and start() reject. */
   readonly handlers: Promise<readonly string[]>;
   readonly #offered: OfferedHandlers;
   #identity: WorkerIdentity;
@@ -98,9 +101,9 @@ export class Worker {
   #capacity: Resources;
   #hasChosenSlots: boolean;
   #paused = false;
-  /** Where others reach the instances of this node, or null while that is unknown. */
+  /** The address at which others can reach this node's instances, or null while it is unknown. */
   #address: string | null;
-  /** Whether it has real executors for programs or containers, and so needs an address. */
+  /** Whether the worker really runs programs or containers, in which case it needs an address. */
   readonly #runsInstances: boolean;
   readonly #devices: Devices;
   readonly #claims: DeviceClaims;
@@ -117,7 +120,7 @@ export class Worker {
     readonly reject: (error: Error) => void;
   };
   #fail!: (error: Error) => void;
-  /** Resolves with whether the worker may register. By then it has adopted its containers. */
+  /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
   #prepared: Promise<boolean> | null = null;
   #running: Promise<void> | null = null;
   readonly #options: WorkerOptions & { readonly nodeId: string };
@@ -128,10 +131,10 @@ export class Worker {
   #stopping: Promise<void> | null = null;
 
   /**
-   * Checks the options. It takes no task before `start()`.
+   * Checks the options and creates the worker. The worker takes no tasks until you call `start()`.
    *
-   * @throws AddressError if a manager is not a base URL; QuorateError invalidRequest for an unknown
-   * option.
+   * @throws AddressError if a manager's address is not a base URL; QuorateError invalidRequest for
+   * an unknown option.
    */
   constructor(options: WorkerOptions) {
     checkWorkerOptions(options);
@@ -363,7 +366,8 @@ export class Worker {
       onNodeConflict: (reason) => this.#renameNode(reason),
       onRegistered: () => {
         this.#settleRegistered.resolve();
-        // The machine may have had no route at the start, or may have another address by now.
+        // The machine may have had no network when the worker started, or its address may have
+        // changed since then.
         void this.#refreshAddress();
       },
       onFatal: (error) => this.#fatal(error),
@@ -391,7 +395,7 @@ export class Worker {
     return this.#registered;
   }
 
-  /** The node that this worker serves. Final when start() has resolved. */
+  /** The id of the node that this worker serves. The id can change until start() has resolved. */
   get nodeId(): string {
     return this.#identity.nodeId;
   }
@@ -406,13 +410,13 @@ export class Worker {
     return this.#updateSpec();
   }
 
-  /** Ends a pause. Resolves like `pause`. */
+  /** Takes new tasks again after `pause`. Like `pause`, it resolves when the cluster knows. */
   resume(): Promise<void> {
     this.#paused = false;
     return this.#updateSpec();
   }
 
-  /** Whether `pause` was called, and `resume` has not been since. */
+  /** Whether the worker is paused, which it is from a call of `pause` until a call of `resume`. */
   get isPaused(): boolean {
     return this.#paused;
   }
@@ -454,7 +458,8 @@ export class Worker {
         });
         if (this.#stopping !== null || this.#volumes.declared !== null) return;
         const opening = openVolumes(this.#startup, this.#volumes, path, isGiven, true);
-        // A worker that stops meanwhile must wait, to free the directory.
+        // If the worker stops in the meantime, it must wait for this before it can release the
+        // volumes directory.
         this.#openingVolumes = opening.catch(() => {});
         await opening;
         if (this.#volumes.declared !== null) this.#session.reregister();
@@ -509,7 +514,7 @@ export class Worker {
     return true;
   }
 
-  /** Says why `start()` is still waiting, if the import of a module is slow or hangs. */
+  /** Waits for the handlers. If their import is slow or hangs, it logs why `start()` is waiting. */
   async #awaitHandlers(): Promise<void> {
     // Modules load in real time, even under the clock of a test.
     const timer = systemClock.after(SLOW_LOAD_MS, () =>
@@ -521,7 +526,10 @@ export class Worker {
     await this.handlers.finally(() => timer.cancel());
   }
 
-  /** Registers again if the address has changed. Rejects if it is unknown. */
+  /**
+   * Finds this node's address, and registers again if the address has changed. Rejects if no
+   * address can be found.
+   */
   async #findAddress(): Promise<string> {
     const address = this.#options.advertise ?? (await findOwnAddress(this.#options.managers));
     const hasChanged = address !== this.#address;
@@ -560,7 +568,7 @@ export class Worker {
     connection.onExec?.((request) => this.#execSessions.handle(request));
   }
 
-  /** Rejects if the worker cannot listen there. */
+  /** Starts the metrics server. Rejects if the worker cannot listen on the address. */
   async #listen(listen: Endpoint): Promise<void> {
     const { serveMetrics } = await import('./metrics.js');
     this.#metrics = await serveMetrics({
@@ -574,7 +582,7 @@ export class Worker {
     });
   }
 
-  /** Chooses a node of its own, because another worker serves the one that this worker wanted. */
+  /** Switches to a unique node id, because another worker already serves the node with this id. */
   #renameNode(reason: string): void {
     const { nodeId, key } = this.#identity;
     const own = `${this.#options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
@@ -604,7 +612,7 @@ export class Worker {
     return this.#stopping;
   }
 
-  /** A copy of its current counts. */
+  /** A copy of the worker's current counters. */
   get stats(): WorkerStats {
     return { ...this.#attempts.stats, ...this.#session.stats, running: this.#attempts.size };
   }
@@ -615,8 +623,8 @@ export class Worker {
   }
 
   /**
-   * How long close() can take after draining: the longest stop timeout of the running tasks. It grows
-   * when close() begins to wait for the replacement of a service's instance.
+   * How long close() can take after the drain, which is the longest stop timeout of the running
+   * tasks. The value grows if close() begins to wait for the replacement of a service's instance.
    */
   get stopTimeoutMs(): number {
     return this.#attempts.stopTimeoutMs;
@@ -627,8 +635,9 @@ export class Worker {
     graceMs: number,
     { keepContainers = false, isLastNode = false }: WorkerCloseOptions,
   ): Promise<void> {
-    // A container that is not adopted yet would be removed without its stop signal. None is
-    // touched before the handlers are loaded, which can take minutes.
+    // Wait until the containers have been adopted, or they would be removed without getting their
+    // stop signal. There is no need to wait while the handlers are still loading, which can take
+    // minutes, because no container is touched before then.
     if (this.#containers !== null && this.#offered.isLoaded) await this.#prepared?.catch(() => {});
     const isRestarting = keepContainers && this.#attempts.hasAdoptable;
     await Promise.all([
@@ -660,7 +669,7 @@ export class Worker {
     this.#options.embedded?.onBlocked(error);
   }
 
-  /** Must be synchronous: the process ends when it returns. */
+  /** Sends the last reports. This must be synchronous, because the process ends when it returns. */
   #onProcessExit(
     owner: CodeOwner | null,
     state: 'failed' | 'timedOut',
@@ -692,7 +701,9 @@ export class Worker {
     void abandoned.then(() => this.#fail(error));
   }
 
-  /** Stops the attempts without a report, because none of them counts any more. */
+  /**
+   * Stops the attempts without reporting them, because the cluster would not accept the reports.
+   */
   async #abandon(keepContainers: boolean): Promise<void> {
     await this.#attempts.close('superseded', ABANDON_GRACE_MS, 0, keepContainers);
     await this.#end();
@@ -701,7 +712,8 @@ export class Worker {
   async #end(): Promise<void> {
     this.#session.close();
     const executorsClosed = this.#closeExecutors();
-    // Close this first, or a reader would be told that the log of a detached attempt is complete.
+    // Close the connection first. Otherwise, somebody who is following the log of a container that
+    // keeps running would be told that the log is complete.
     await this.#connection?.close();
     this.#execSessions.close();
     this.#attempts.detach();

@@ -86,7 +86,7 @@ export interface Flags extends ServiceFlags {
 
 export const command = (): Command => configurable(createCommand(), serve);
 
-/** The command without its action, so that `quorate agent` can take its options. */
+/** Creates the command without its action, so that `quorate agent` can reuse its options. */
 export function createCommand(): Command {
   const worker = new Command('worker')
     .description(
@@ -389,10 +389,10 @@ function parseHandlerFlags(flags: Omit<Flags, 'managers'>) {
 
 const PYTHON_MODULE = /^[a-z_]\w*(\.[a-z_]\w*)*$/i;
 const FILE_EXTENSION = /\.([mc]?[jt]sx?|json|py|pl|rb|php|sh)$/;
-/** What a loader such as tsx may add to a path. */
+/** The suffixes that a loader such as tsx may add to a path. */
 const IMPLIED_SUFFIXES = ['', '.ts', '.js', '/index.ts', '/index.js'];
 
-/** A name such as `shop.tasks` is a Python module, unless there is such a file. */
+/** A name such as `shop.tasks` is taken to be a Python module, unless a file has that name. */
 function toHandlersUrl(text: string): URL {
   const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
   const isModule =
@@ -409,7 +409,10 @@ const KINDS = ['exec', 'container', 'handlers'];
 /** USER or USER:GROUP, each a name or a number. */
 const USER = /^[\w.-]+(:[\w.-]+)?$/;
 
-/** If `local`, all managers and clients are on this machine, and the default allows everything. */
+/**
+ * Parses what tasks may do on this worker. `local` means that all managers and clients are on this
+ * machine, in which case everything is allowed by default.
+ */
 function parseAllowFlags(
   flags: Omit<Flags, 'managers'>,
   local: boolean,
@@ -419,7 +422,8 @@ function parseAllowFlags(
   readonly allowPorts: number[] | null;
 } {
   const name = (flag: string): string => nameOf(flags, flag);
-  // A worker that is an instance itself would take other instances along when it is replaced.
+  // A worker that is itself an instance of a service runs only handlers by default. If it ran other
+  // instances, they would be stopped whenever this worker is replaced.
   const { allow = findOwnInstance() === null && !isWindows ? undefined : ['handlers'] } = flags;
   const { allowMount, allowUser, allowNetwork, allowUlimit, grant: grants } = flags;
   const unknown = allow?.find((what) => !KINDS.includes(what));
@@ -527,10 +531,10 @@ async function serve(
   continueOnOutputError('the worker keeps running', 'own');
   const { options, files, drainTimeoutMs } = parseWorkerFlags(flags);
   const { nodeId: node, managers, exec } = options;
-  // Loaded after the flags were checked, because it takes time.
+  // The worker's code takes a while to load, so import it only after the flags have been checked.
   const { Worker } = await import('../../worker/index.js');
   const handlers = await loadHandlerFiles(files, flags);
-  // After the handlers have loaded, which may set `process.title`.
+  // This must come after the handlers have loaded, because they may set `process.title`.
   if (findOwnInstance() !== null) claimDescendants();
   const { stderrLogger } = await import('../../shared/logger.js');
   const logger = stderrLogger(flags.logLevel, { node });

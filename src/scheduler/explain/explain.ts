@@ -113,14 +113,14 @@ export function explain(
   };
 }
 
-/** Everything that keeps the task off the node. */
+/** Lists all the reasons why the task cannot run on this node. */
 function judge(
   state: ClusterState,
   task: TaskEntry,
   node: NodeEntry,
   { scheduler, nowMs, canSee }: ExplainContext,
 ): Verdict {
-  // Places are described with the other held room.
+  // Leave out the room that is kept for replicas. It is described below, with other reservations.
   const reasons = findObstacles(node, task).filter(({ code }) => code !== 'roomKept');
   if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
     reasons.unshift(NOT_CONNECTED);
@@ -141,16 +141,18 @@ function judge(
   return { node, reasons };
 }
 
-/** What the state does not tell. */
+/** The information that an explanation needs in addition to the cluster state. */
 export interface ExplainContext {
-  /** The leader's. Without it, connections, reservations and competing work are unknown. */
+  /**
+   * The leader's scheduler. Without it, connections, reservations and competing work are unknown.
+   */
   readonly scheduler: Scheduler | null;
   getRecentWaits(queue: string): Explanation['recentWaits'];
   /** Whether the caller may learn about the tasks of this queue. */
   canSee(queue: string): boolean;
-  /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
+  /** Describes the workers that last had this handler, as in `3 had it until ...`, or is empty. */
   describeFormerWorkers(name: string): string;
-  /** The names and numbers of a task's unused signals, which are on disk. */
+  /** Reads from disk how many unused signals of each name a task has. */
   listUnusedSignals(task: Task): readonly (readonly [name: string, count: number])[];
   /** Formats a cluster time. */
   time(at: ClusterTime): string;
@@ -167,7 +169,7 @@ const DEFAULT_CONTEXT: Omit<ExplainContext, 'nowMs'> = {
 
 type ReservationView = NonNullable<Explanation['reservation']>;
 
-/** The task's own reservation, and those that keep it off a node that could run it. */
+/** Finds the task's own reservation, and the reservations that keep the task off suitable nodes. */
 function findReservations(
   task: Task,
   { scheduler, nowMs, canSee }: ExplainContext,
@@ -311,7 +313,7 @@ function stateSummary(task: Task, nowMs: number): string {
 const formatReason = (reason: string | null | undefined): string =>
   reason === null || reason === undefined || reason === '' ? '' : ` (${summarizeError(reason)})`;
 
-/** What delays a pending task until `dueAt`. */
+/** Names the reason why a pending task is not due until `dueAt`. */
 function describeDelay(task: Task): string {
   const due = dueAt(task);
   if (task.status.backoffUntil === due) return 'the backoff after its last attempt';
@@ -439,7 +441,8 @@ function formatFacts(
         : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any other groups.`,
     );
   for (const { queue, running, pending, maxPriority } of competing) {
-    // Tasks that a limit holds back do not compete, so "0 pending" could deny a long backlog.
+    // Do not print "0 pending". Tasks that a limit holds back are not counted here, so the queue
+    // may still have a long backlog.
     const waiting =
       pending === 0 ? '' : ` and ${pending} ${queue === queueOf(task) ? 'more ' : ''}pending`;
     facts.push(
@@ -464,7 +467,8 @@ function priorityAdvice(
   verdicts: readonly Verdict[],
 ): string[] {
   if (pendingReason !== 'capacity' || verdicts.some(fitting)) return [];
-  // An instance has no priority to change, and no priority puts a job before it.
+  // A priority would not help here: an instance has no priority, and a job can never go ahead of an
+  // instance.
   if (!isJob(task.options) || (reservation !== null && !isJob(reservation))) return [];
   const isHolder = reservation?.taskId === task.id;
   const rivals = competing.flatMap(({ queue, maxPriority }) => {
@@ -648,7 +652,10 @@ const formatSize = ({
 const formatList = (texts: readonly string[]): string =>
   texts.length < 2 ? texts.join() : `${texts.slice(0, -1).join(', ')} and ${texts.at(-1)}`;
 
-/** The secrets that no worker has or, failing that, those that the closest match lacks. */
+/**
+ * Returns the secrets that no worker has. If each secret exists somewhere, it returns the secrets
+ * that are missing on the worker that lacks the fewest.
+ */
 function missingSecrets(needed: Requirements, verdicts: readonly Verdict[]): readonly string[] {
   const { secrets } = needed.options;
   const lacking = verdicts.map(({ node }) => listMissingFiles(node, needed));

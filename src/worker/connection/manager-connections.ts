@@ -27,7 +27,9 @@ import { PrefetchGuard } from './prefetch-guard.js';
 
 /** A message from the worker's main thread to its connections. */
 export type ConnectionCommand =
-  /** `cluster` is the one that the worker has registered with, or null if unchanged. */
+  /**
+   * `cluster` is the cluster that the worker has registered with, or null if it has not changed.
+   */
   | {
       readonly type: 'addManagers';
       readonly addresses: readonly string[];
@@ -46,9 +48,9 @@ export type ConnectionCommand =
   | { readonly type: 'cancel'; readonly address: string; readonly id: number }
   | { readonly type: 'failed'; readonly address: string; readonly status: string }
   | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
-  /** `memory` is that of a SharedLease. */
+  /** `memory` is the shared memory of a SharedLease. */
   | { readonly type: 'holdLease'; readonly terms: LeaseTerms; readonly memory: BigInt64Array }
-  /** `memory` is that of the worker's PrefetchClaims. */
+  /** `memory` is the shared memory of the worker's PrefetchClaims. */
   | { readonly type: 'guardPrefetched'; readonly memory: BigInt64Array }
   /** Outcomes to report if the main thread does not do so soon. */
   | { readonly type: 'keepOutcomes'; readonly items: readonly ReportedItem[] }
@@ -72,16 +74,19 @@ export type ConnectionEvent =
   | { readonly type: 'leaseAcquired'; readonly epoch: number }
   /** A request of a manager. */
   | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
-  /** The last status of each manager, and why they permanently reject this worker, if they do. */
+  /**
+   * The last status of each manager, and the error if the managers have rejected this worker for
+   * good.
+   */
   | { readonly type: 'summary'; readonly text: string; readonly permanentError: Problem | null };
 
-/** What is known of one manager, and the connection to it. */
+/** The connection to one manager, and what the worker knows about that manager. */
 interface Connection {
   readonly address: string;
-  /** False for an address that a manager has named. */
+  /** True if the worker was configured with this address, and false if a manager has named it. */
   readonly isGiven: boolean;
   hasOpened: boolean;
-  /** How long this manager must be unreachable as the leader, before another is used as a relay. */
+  /** If this manager leads but is unreachable for this long, the worker uses another as a relay. */
   relayDelayMs: number;
   socket: Socket | null;
   open: boolean;
@@ -98,7 +103,7 @@ interface Connection {
   retryMs: number;
   /** The timer of that pause, or null while there is a socket. */
   redial: Timer | null;
-  /** When the connection closed, or when this manager became the leader if that was later. */
+  /** When the connection closed, or when this manager became the leader, whichever was later. */
   unreachableAt: number;
   /** The last term in which this manager was named as the leader, or 0. */
   leaderTerm: number;
@@ -108,11 +113,14 @@ interface Connection {
 interface PendingRequest {
   readonly timer: Timer;
   readonly stream: boolean;
-  /** The term of the leader to which this request is relayed, or Infinity if it is direct. */
+  /** If the request is relayed, this is the leader's term. For a direct request it is Infinity. */
   readonly relayTerm: number;
 }
 
-/** Doubles after each timeout: a manager is slow when thousands of workers connect at once. */
+/**
+ * This timeout doubles each time it expires, because a manager is slow when thousands of workers
+ * connect at once.
+ */
 const CONNECT_TIMEOUT_MS = 2000;
 const MAX_CONNECT_TIMEOUT_MS = 16_000;
 const RETRY_MS = 100;
@@ -122,26 +130,35 @@ const MAX_DISCONNECTED_RETRY_MS = 1000;
 const HELLO_DELAY_MS = 100;
 /** A silent connection is probed after this long. */
 const PROBE_MS = 5000;
-/** Replaces PROBE_MS once registered: each manager has thousands of standby connections. */
+/**
+ * A registered worker probes less often, because a manager can have thousands of idle connections.
+ */
 const STANDBY_PROBE_MS = 15_000;
 const HELLO_TIMEOUT_MS = 4000;
 const RELAY_DELAY_MS = 1500;
-/** Replaces RELAY_DELAY_MS for a learned address, until its machine accepts a connection. */
+/**
+ * An address that a manager has named may be unreachable from this network. Until that address has
+ * accepted a connection, the worker waits only this long before it uses a relay.
+ */
 const FIRST_CONTACT_MS = 100;
-/** Behind a proxy, a manager that is silent or knows no leader for this long is left for another. */
+/**
+ * If a manager behind a proxy is silent or knows no leader for this long, the worker reconnects, in
+ * the hope that the proxy will pick another manager.
+ */
 const PROXY_PATIENCE_MS = 1500;
 const MAX_ADDRESSES = 32;
-/** The calls of this thread have ids that the main thread never reaches. */
+/** This thread numbers its own calls from here on, far above the ids that the main thread uses. */
 const FIRST_OWN_ID = 2 ** 48;
 
 /**
- * The connections of one worker. It keeps one open to each manager, so that it can register at once
- * when a manager becomes the leader. Runs in its own thread, sends the heartbeats, and renews leases.
+ * The connections of one worker. The worker keeps a connection open to every manager, so that it
+ * can register immediately when a manager becomes the leader. This class runs in its own thread,
+ * where it also sends the heartbeats and renews leases.
  */
 export class ManagerConnections {
   readonly #dial: Dial;
   readonly #usesSystemCas: boolean;
-  /** null until the first `addManagers`, which has the given addresses. */
+  /** This is null until the first `addManagers` command, which carries the configured addresses. */
   #policy: AddressPolicy | null = null;
   readonly #clock: Clock;
   readonly #random: Random;
@@ -157,7 +174,7 @@ export class ManagerConnections {
   #guardReportId = 2 * FIRST_OWN_ID;
   #target: string | null = null;
   #cluster: ClusterRef | null = null;
-  /** The node of the worker. Every manager is told, because each can have requests. */
+  /** The worker's node id. All managers are told, because any of them may have requests for it. */
   #node: string | null = null;
   #probeTimer: Timer;
   #relayTimer: Timer | null = null;
@@ -229,7 +246,10 @@ export class ManagerConnections {
     }
   }
 
-  /** Tells every manager, because one that was cut off may still run in an old timeline. */
+  /**
+   * Tells every manager which cluster and timeline the worker belongs to, because a manager that
+   * was cut off may still be running in an old timeline.
+   */
   #announceCluster(cluster: ClusterRef | null): void {
     if (
       cluster === null ||
@@ -268,7 +288,9 @@ export class ManagerConnections {
     this.#connect(connection);
   }
 
-  /** A new leader is dialled at once, because it may have been restarted a moment ago. */
+  /**
+   * Connects to a new leader without a backoff, because it may just have come back from a restart.
+   */
   #onLeaderNamed(address: string, term: number): void {
     this.#addManager(address);
     const connection = this.#connections.get(address);
@@ -284,8 +306,8 @@ export class ManagerConnections {
     connection.redial = null;
     if (this.#closed) return;
     const events: SocketEvents = {
-      // The connection now waits in the manager's queue, so allow more time. Giving up would lose
-      // its position, and waste the manager's work.
+      // The connection is now waiting in the manager's queue, so allow more time. If the worker
+      // gave up, it would lose its position in that queue, and the manager's work would be wasted.
       onAccepted: () => {
         if (connection.relayDelayMs > 0) connection.relayDelayMs = RELAY_DELAY_MS;
         if (this.#isProxy(connection)) return;
@@ -377,7 +399,8 @@ export class ManagerConnections {
   }
 
   /**
-   * Reconnects. If the leader is reachable, waits a random time, so that registering goes first.
+   * Reconnects to a manager. If the leader is reachable, this connection is only a standby, so it
+   * first waits for a random time. That lets the workers' registrations go first.
    */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
     if (this.#reachesLeader())
@@ -430,12 +453,16 @@ export class ManagerConnections {
         ? `knows no leader in term ${term}`
         : `says ${address} leads term ${term}`;
     this.#retarget();
-    // Fail calls relayed to an older leader: if its machine died, the manager may still be waiting.
+    // Fail the calls that were relayed to an older leader. If that leader's machine has died, the
+    // relaying manager may still be waiting for a response.
     if ([...connection.pending.values()].some(({ relayTerm }) => relayTerm < term))
       this.#failPending(connection, connection.status);
   }
 
-  /** Whether this is the only way in, and no leader's own address. A reconnect may reach another manager. */
+  /**
+   * Whether the address seems to be a proxy: it is the only usable address, and no leader has ever
+   * been named by it. Behind a proxy, a new connection may reach a different manager.
+   */
   #isProxy(connection: Connection): boolean {
     return (
       connection.hasOpened &&
@@ -488,7 +515,10 @@ export class ManagerConnections {
     connection.socket.send(text);
   }
 
-  /** A renewal needs no session, so it follows a failover even while the main thread is blocked. */
+  /**
+   * Renews leases. A renewal needs no session, so this thread can send it to a new leader even
+   * while the main thread is blocked.
+   */
   async #sendRenewal(body: BodyOf<'renewLeases'>, timeoutMs: number): Promise<readonly number[]> {
     if (this.#heartbeat === null) return [];
     const { nodeId, address } = this.#heartbeat.config;
@@ -508,7 +538,10 @@ export class ManagerConnections {
     });
   }
 
-  /** Nobody waits for the response, because the main thread repeats these items. */
+  /**
+   * Reports outcomes on behalf of a blocked main thread. The response is not needed, because the
+   * main thread will send the same items again.
+   */
   #sendGuardReport(items: readonly ReportedItem[]): void {
     if (this.#heartbeat === null) return;
     const { nodeId, session, address } = this.#heartbeat.config;
@@ -533,7 +566,7 @@ export class ManagerConnections {
     if (connection.open) this.#write(connection, { stop: id });
   }
 
-  /** Drops which leader the manager named, and asks it again. */
+  /** Forgets which leader this manager has named, and asks the manager again. */
   #markFailed(address: string, status: string): void {
     const connection = this.#connections.get(address);
     if (connection === undefined) return;
@@ -545,14 +578,16 @@ export class ManagerConnections {
 
   #setHeartbeat(config: HeartbeatConfig | null): void {
     const previous = this.#heartbeat;
-    // The timer keeps running, or frequent changes would suppress all heartbeats.
+    // Keep the existing timer. If each change restarted it, frequent changes could prevent all
+    // heartbeats.
     if (previous !== null && config?.intervalMs === previous.config.intervalMs)
       this.#heartbeat = { config, timer: previous.timer };
     else {
       previous?.timer.cancel();
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
-    // Announce the node only after its registration, because until then it may be another worker's.
+    // Announce the node only after it has been registered. Until then, the id may belong to another
+    // worker.
     if (config === null || config.incarnation !== undefined || this.#node === config.nodeId) return;
     this.#node = config.nodeId;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
@@ -568,7 +603,8 @@ export class ManagerConnections {
     this.#heartbeat.timer = this.#armHeartbeat(config);
     const own = this.#connections.get(config.address);
     if (own?.open === true) this.#closeIfSilent(own, this.#clock.nowMs() - config.silenceMs);
-    // No other connection can carry the heartbeats, so a dead one must be replaced within the lease.
+    // Behind a proxy, no other connection can carry the heartbeats. So check the connection often
+    // enough to replace a dead one before the lease expires.
     if (
       own?.open === true &&
       this.#isProxy(own) &&
@@ -579,7 +615,7 @@ export class ManagerConnections {
     const leader = this.#connections.get(
       this.#target ?? informed?.leaderInfo?.address ?? config.address,
     );
-    // Any manager forwards it to the leader.
+    // If the leader is not connected, any other manager will forward the heartbeat.
     const connection = [leader, informed, own].find((each) => each?.open === true);
     if (connection == null) return;
     const { nodeId, session, incarnation } = config;
@@ -590,7 +626,10 @@ export class ManagerConnections {
     });
   }
 
-  /** Decides after the sockets were read, because this thread may have been stalled itself. */
+  /**
+   * Closes a connection that has been silent since `since`. The decision waits until the sockets
+   * have been read, because the silence may only mean that this thread was stalled.
+   */
   #closeIfSilent(connection: Connection, since: number): void {
     const { socket } = connection;
     if (connection.lastMessageAt >= since) return;
@@ -625,7 +664,10 @@ export class ManagerConnections {
       this.#failStaleRequests(leaderInfo.term, `${target} leads term ${leaderInfo.term}`);
   }
 
-  /** Fails relayed calls, and calls to an older leader, which may have died without closing. */
+  /**
+   * Fails the calls that are relayed, and the calls to an older leader. That leader may have died
+   * without closing its connection.
+   */
   #failStaleRequests(term: number, reason: string): void {
     for (const connection of this.#connections.values()) {
       const { leaderInfo } = connection;
@@ -638,8 +680,9 @@ export class ManagerConnections {
   }
 
   /**
-   * A new worker stops when one manager rejects it for good and no other can be reached. A worker
-   * that was registered before stops only when a majority rejects it.
+   * The error with which the worker must stop, or null. A worker only stops if it has no open
+   * connection. For a new worker, a permanent rejection by one manager is then enough. A worker
+   * that has been registered before must be rejected by a majority.
    */
   get #permanentError(): Problem | null {
     const connections = [...this.#connections.values()].filter(isUsable);
@@ -667,7 +710,10 @@ export class ManagerConnections {
     return source;
   }
 
-  /** Chooses the leader of the highest known term, or a relay if it is unreachable. */
+  /**
+   * Chooses the manager to register with. That is the leader of the highest known term or, if the
+   * leader is unreachable, another manager that can relay the calls.
+   */
   #chooseTarget(): string | null {
     this.#relayTimer?.cancel();
     this.#relayTimer = null;
@@ -711,7 +757,7 @@ function readRenewed(event: ConnectionEvent): readonly number[] {
   return response?.renewed ?? [];
 }
 
-/** The beginning of a report of the main thread. */
+/** Matches the beginning of a report from the main thread. */
 const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
 /** The beginning of a response: the id of its call and its kind. */
 const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;

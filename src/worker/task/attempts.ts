@@ -51,17 +51,17 @@ export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'rese
   readonly logger: Logger;
   readonly devices: Devices;
   readonly replacements: ReplacementWait;
-  /** Called when the worker offers other devices than before. */
+  /** Called when the set of devices that the worker offers has changed. */
   readonly onDevicesChanged: () => void;
-  /** Returns the worker's slots. Missing if it accepts no prefetched tasks. */
+  /** Returns the worker's slots. It is missing if the worker does not accept prefetched tasks. */
   readonly getSlots?: (() => number) | undefined;
 }
 
-/** To the task's code, a drain is a shutdown. */
+/** A task's code sees a drain as a shutdown. */
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
 
-/** Starts and stops this node's attempts, and queues their outcomes. No epoch starts twice. */
+/** Starts and stops this node's attempts, and queues their outcomes. No attempt starts twice. */
 export class Attempts {
   readonly stats: AttemptStats = {
     started: 0,
@@ -83,7 +83,7 @@ export class Attempts {
   runSeconds: Histogram | null = null;
   readonly resultCache: ResultCache;
   readonly prefetched: PrefetchedAttempts;
-  /** The slots of all attempts, including those that wait. */
+  /** The slots that all attempts take up, including the attempts that are waiting to start. */
   #usedSlots = 0;
   readonly #options: AttemptsOptions & LaunchOptions;
   readonly #outbox: Outbox;
@@ -95,7 +95,10 @@ export class Attempts {
   /** The running attempt of each task. */
   readonly #byTask = new TransientMap<string, Attempt>();
   readonly #rateGuard = new RateGuard();
-  /** Attempts that arrived far apart can get their processes at the same moment. */
+  /**
+   * Checks rate limits a second time, when an attempt gets its thread or process. Attempts that
+   * arrived far apart can get their processes at the same moment.
+   */
   readonly #reservedRateGuard = new RateGuard();
   readonly #devices: Devices;
   /** Attempts that wait for devices, oldest first. */
@@ -105,7 +108,7 @@ export class Attempts {
   #closed = false;
   /** Whether close() leaves adoptable attempts running. */
   #keepsAdoptable = false;
-  /** Whether close() drains tasks only, and does not wait for instances yet. */
+  /** Whether close() is still draining tasks, and is not waiting for instances yet. */
   #drainsOnlyTasks = false;
   /** The upper limit of an instance's `shutdownDelay`. */
   #maxDelayMs = Number.POSITIVE_INFINITY;
@@ -130,7 +133,7 @@ export class Attempts {
       countFreeSlots: () => (options.getSlots?.() ?? 0) - this.#usedSlots,
       admit: (attempt) => this.#reserve(attempt),
       handBack: (attempt) => {
-        // A reservation that becomes ready later must not start it.
+        // Set a stop reason, so that the attempt does not start if its reservation becomes ready.
         attempt.reason = 'shutdown';
         this.#releaseUnstarted(attempt, HANDED_BACK);
         this.#wakeIfIdle();
@@ -138,7 +141,7 @@ export class Attempts {
     });
   }
 
-  /** The number of attempts, without the prefetched ones that wait for a slot. */
+  /** The number of attempts, not counting prefetched attempts that are waiting for a slot. */
   get size(): number {
     return this.#byEpoch.size - this.prefetched.queued;
   }
@@ -158,7 +161,9 @@ export class Attempts {
     return this.#byEpoch.has(epoch);
   }
 
-  /** Returns null unless the attempt is an instance that runs now. */
+  /**
+   * Returns the instance in which to run a command, or null if the attempt is no running instance.
+   */
   findExecTarget(epoch: number): InstanceAttempt['execTarget'] {
     const run = this.#byEpoch.get(epoch)?.run;
     return run instanceof InstanceAttempt ? run.execTarget : null;
@@ -172,7 +177,7 @@ export class Attempts {
     return this.#byEpoch.keys();
   }
 
-  /** The attempts that still count. */
+  /** Lists the attempts that have not been superseded. */
   held(): { taskId: string; epoch: number }[] {
     const held: { taskId: string; epoch: number }[] = [];
     for (const { assignment, reason } of this.#byEpoch.values())
@@ -262,30 +267,34 @@ export class Attempts {
     this.#wakeIfIdle();
   }
 
-  /** Returns a prefetched attempt to the cluster. One that has started runs on. */
+  /** Returns a prefetched attempt to the cluster. An attempt that has started keeps running. */
   handBack(epoch: number): void {
     const attempt = this.#byEpoch.get(epoch);
     if (attempt !== undefined) this.prefetched.handBack(attempt);
   }
 
-  /** Takes over what may have changed in the assignment of an attempt that runs here. */
+  /** Updates a running attempt with the fields of its assignment that can change. */
   refresh({ epoch, instance, slots = 1 }: Assignment): void {
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
-    // A leader of an earlier release has not named the slots.
+    // If a leader of an earlier release sent the assignment, it did not say how many slots it
+    // takes.
     this.#usedSlots += slots - attempt.slots;
     attempt.slots = slots;
     const { run } = attempt;
     if (run instanceof InstanceAttempt) run.dependsOn = instance?.dependsOn ?? [];
   }
 
-  /** Managers have appended to the history of this attempt's task. */
+  /** Called when the managers have appended to the history of this attempt's task. */
   onHistoryGrown(epoch: number, length: number): void {
     const attempt = this.#byEpoch.get(epoch);
     if (attempt !== undefined) openHistory(attempt, this.#options).onGrown(length);
   }
 
-  /** Reports an attempt that was stopped before it arrived, because the cluster waits for it. */
+  /**
+   * Reports an attempt that was stopped before its assignment reached this worker. The attempt
+   * never ran, but the cluster is waiting to hear that it has ended.
+   */
   neverStarted({ taskId, epoch, reason }: StopRequest): void {
     const { state, result, bytes } = createOutcome(stoppedState(toStopReason(reason)), {
       error: `${reason === 'cancelled' ? reason : 'stopped'} before it was started`,
@@ -295,9 +304,11 @@ export class Attempts {
   }
 
   /**
-   * Starts no more attempts, waits up to `drainMs`, then stops the rest within `graceMs`. With
-   * `keepsAdoptable`, those that the next process can adopt keep running: call detach() last. For
-   * `isLastNode`, see WorkerCloseOptions.
+   * Stops starting attempts, and waits up to `drainMs` for the running attempts to finish. Those
+   * that remain are then stopped, with a grace period of at most `graceMs`.
+   *
+   * With `keepsAdoptable`, the attempts that the next worker process can adopt keep running, and
+   * the caller must call detach() at the end. WorkerCloseOptions describes `isLastNode`.
    */
   async close(
     reason: 'shutdown' | 'superseded',
@@ -325,7 +336,7 @@ export class Attempts {
     await this.#idle();
   }
 
-  /** Call it with the attempts that are left after a drain, before they are stopped. */
+  /** Warns that tasks will be interrupted. Call it after a drain, before stopping what is left. */
   warnOfInterruption(epochs: Iterable<number>, drainMs: number): void {
     const tasks = [...epochs]
       .flatMap((epoch) => this.#byEpoch.get(epoch) ?? [])
@@ -338,7 +349,10 @@ export class Attempts {
     );
   }
 
-  /** Stops only the tasks. All instances stay, because one that waits may need the others. */
+  /**
+   * Stops the tasks, and waits for the instances to be replaced on other nodes. All instances keep
+   * running until then, because an instance that awaits its replacement may need the others.
+   */
   async #awaitReplacements(reason: StopReason): Promise<void> {
     let hasInstance = false;
     for (const [epoch, attempt] of [...this.#byEpoch])
@@ -347,7 +361,7 @@ export class Attempts {
     if (hasInstance) await this.#options.replacements.run(this.#idle());
   }
 
-  /** The names of the volumes that its attempts use. */
+  /** Lists the names of the volumes that the attempts use. */
   listVolumes(): string[] {
     return [...this.#byEpoch.values()]
       .flatMap(({ assignment }) => assignment.volumes ?? [])
@@ -362,7 +376,10 @@ export class Attempts {
     }
   }
 
-  /** `owner` caused the exit, and gets this state and error. The other attempts are released. */
+  /**
+   * Reports the attempts because the process is about to exit. `owner` has caused the exit, and
+   * ends with the given state and error. The other attempts are released.
+   */
   onProcessExit(
     owner: { readonly taskId: string; readonly epoch: number },
     state: 'failed' | 'timedOut',
@@ -432,7 +449,10 @@ export class Attempts {
     attempt.resources = { ...NO_ATTEMPT_RESOURCES, lease: lease.shared };
   }
 
-  /** To the task's code this is a shutdown, so work that it completes meanwhile counts. */
+  /**
+   * Stops an exclusive attempt whose lease is about to expire. The task's code sees a shutdown, so
+   * if it completes its work during the grace period, the result counts.
+   */
   #onLeaseExpiring(attempt: Attempt, graceMs: number): void {
     const { taskId, epoch } = attempt.assignment;
     this.#logger.log('warn', 'an exclusive attempt is stopped: its lease was not renewed', {
@@ -520,7 +540,11 @@ export class Attempts {
     }
   }
 
-  /** Devices stay in use while a handler ignores its signal, or a process hangs in a driver. */
+  /**
+   * Frees the devices of an attempt. If some of its code is left over, such as a handler that
+   * ignores its signal or a process that hangs in a driver, the devices stay in use until that code
+   * ends.
+   */
   #releaseDevices(
     { assignment, resources: { devices } }: Attempt,
     leftover: Promise<void> | null,
@@ -542,7 +566,7 @@ export class Attempts {
     });
   }
 
-  /** The attempt was stopped while it waited for its lease, its reservation or devices. */
+  /** Cleans up an attempt that was stopped while waiting for its lease, reservation or devices. */
   #leaveDeviceQueue(attempt: Attempt): void {
     this.#byTask.delete(attempt.assignment.taskId);
     this.#deviceQueue = this.#deviceQueue.filter((item) => item !== attempt);
@@ -556,8 +580,8 @@ export class Attempts {
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
-    // Report `running` before the start, or it would overwrite progress that a handler reports at
-    // once.
+    // Report `running` before the attempt starts. Otherwise this report could overwrite progress
+    // that a handler reports straight away.
     this.#outbox.running(taskId, epoch, null);
     attempt.run = launch(attempt, ranMs, this.#options);
     // PERF: most tasks have no timeout, and need no timer.
@@ -570,7 +594,8 @@ export class Attempts {
 
   #startTimeout(attempt: Attempt, ms: number): void {
     attempt.timeout = this.#clock.after(ms, () =>
-      // A task is not to blame for the time that it has waited for a full cluster.
+      // If the task has had to wait because the cluster was full, the timeout is not its fault.
+      // Release it, so that it does not lose an attempt.
       this.stop(attempt.assignment.epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
     );
   }
@@ -584,7 +609,8 @@ export class Attempts {
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment } = attempt;
-    // A short secret may happen to be a part of the digest that a preflight reports.
+    // Do not mask the image digest that a preflight reports. A short secret could appear in the
+    // digest by chance, and masking it would corrupt the digest.
     const isDigest = assignment.preflight !== undefined && unmasked.state === 'succeeded';
     const masked = isDigest ? unmasked : (attempt.mask?.outcome(unmasked) ?? unmasked);
     const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
@@ -596,7 +622,10 @@ export class Attempts {
     else void this.#endWhenStopped(attempt, outcome, leftover);
   }
 
-  /** Holds the outcome back, so that the task keeps its slots, key and limits while code runs. */
+  /**
+   * Delays the outcome until the attempt's leftover code has ended. The task keeps its slots and
+   * its unique key, and counts towards limits, for as long as any of its code runs.
+   */
   async #endWhenStopped(
     attempt: Attempt,
     outcome: ExecutionOutcome,
@@ -624,7 +653,7 @@ export class Attempts {
       });
     } else {
       this.stats[outcome.state]++;
-      // These metrics are about jobs.
+      // These metrics only cover jobs, and leave out instances and preflights.
       if (assignment.instance === undefined && assignment.preflight === undefined) {
         this.ends.count(
           outcome.state,
@@ -649,10 +678,11 @@ export class Attempts {
     this.#wakeIfIdle();
   }
 
-  /** `holdsLease`: the attempt is exclusive, and its code may still run. */
+  /** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
   #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): OutcomeItem {
     const result = toReportedResult(outcome.result);
-    // An instance that never started must not bind its service to this node.
+    // Report an instance that never started as rejected. It has written no data, so it must not tie
+    // its service to this node.
     const isUnused =
       assignment.instance !== undefined &&
       outcome.state === 'released' &&

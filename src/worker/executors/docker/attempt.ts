@@ -53,16 +53,21 @@ import { withMark } from './stop-marks.js';
 
 /** How long a new task waits for an unavailable engine before it is released. */
 const ENGINE_WAIT_MS = 2000;
-/** How long to wait after SIGKILL for the end of a container. */
+/** How long to wait for a container to exit after SIGKILL. */
 const KILL_WAIT_MS = 10_000;
-/** How long the rest of the output may stall after the end of a container. */
+/**
+ * After a container has exited, the worker gives up on its output if none arrives for this long.
+ */
 const OUTPUT_WAIT_MS = 10_000;
-/** How often an instance looks whether another container still writes to its mounts. */
+/** How often a waiting attempt checks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
 const HOSTS_FILE = '/etc/hosts';
 const MAX_NETWORK_LOSSES = 3;
 
-/** Runs one attempt in a container. After any interruption it resumes from the engine's state. */
+/**
+ * Runs one attempt in a container. After an interruption, such as a restart of the engine or the
+ * worker, the attempt asks the engine for the container's state and continues from there.
+ */
 export class ContainerAttempt implements RunningAttempt {
   readonly done: Promise<ExecutionOutcome>;
   readonly #assignment: Assignment;
@@ -72,16 +77,18 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #output: ContainerOutput;
   readonly #restartWatch: RestartWatch;
   readonly #volumeFiles: readonly VolumeFile[];
-  /** Ends a pull, or the wait for another writer. */
+  /** Aborts an image pull, or the wait for another container that writes to the same mounts. */
   readonly #preparing = new AbortController();
-  /** The kills on this machine that are known to have happened before the container ran. */
+  /** How many out-of-memory kills this machine is known to have had before the container ran. */
   readonly #earlierOomKills: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
   #id: string | null;
-  /** The container ended while the worker did not watch it, so perhaps not by itself. */
+  /**
+   * The container exited while the worker was not watching, so it may have been stopped by others.
+   */
   #exitedUnobserved = false;
-  /** The container, if it was not seen to end after SIGKILL. */
+  /** The id of the container if it seems to have survived SIGKILL, and otherwise null. */
   #survivorId: string | null = null;
   #resultVariables: Record<string, string> = {};
   #lateMounts: LateMounts | null = null;
@@ -95,14 +102,16 @@ export class ContainerAttempt implements RunningAttempt {
   #finished = false;
   #stopReason: StopReason | null = null;
   /**
-   * Whether the program ignores its stop signal, checked once before a shutdown sends it. If it
-   * does not, even exit code 0 may mean that it was interrupted.
+   * Whether the program ignores its stop signal. This is checked once, before a shutdown sends the
+   * signal. If the program reacts to the signal, even exit code 0 may mean that it was interrupted.
    */
   #ignoresStop: Promise<boolean> | null = null;
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
-  /** `existingId` is this attempt's container from an earlier worker process, or null. */
+  /**
+   * `existingId` is the container that an earlier worker process created for this attempt, or null.
+   */
   constructor(
     assignment: Assignment,
     run: ContainerRun,
@@ -126,7 +135,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#resolve = resolve;
     });
     void this.#runToEnd().then(async (outcome) => {
-      // After an error of the engine, the container may still run.
+      // If the engine has returned an error, the container may still be running.
       if (this.#exited) context.watchdog?.close();
       else await context.watchdog?.kill();
       this.#finish(outcome);
@@ -206,7 +215,11 @@ export class ContainerAttempt implements RunningAttempt {
     this.#context.docker.stop(this.#id, remainingSeconds).catch(() => {});
   }
 
-  /** Marks a job for a worker that may adopt it. Resolves to whether its exit will still count. */
+  /**
+   * Records in the name of a job's container that it is being stopped, for the next worker process
+   * that may adopt it. Returns true if the program ignores the signal, so that its exit code
+   * counts.
+   */
   async #prepareStop(id: string): Promise<boolean> {
     const { docker, containerName, stopMark } = this.#context;
     if (stopMark === 'interrupted') return false;
@@ -256,8 +269,9 @@ export class ContainerAttempt implements RunningAttempt {
       this.#exitedUnobserved = state === 'exited';
     }
     if (state === 'created' && this.#stopReason === null) {
-      // Docker stores a start only after the program has begun. If the engine died in between, the
-      // container looks new, and a second start would run the program twice under one epoch.
+      // Docker records a start only after the program has begun to run. If the engine died between
+      // those two steps, the container looks new, and starting it again would run the program twice
+      // in one attempt.
       if (this.#mayHaveRun)
         return createOutcome('released', {
           ...this.#hooks.output.result(),
@@ -307,9 +321,11 @@ export class ContainerAttempt implements RunningAttempt {
       const id = this.#id;
       if (id === null) return;
       await this.#createMountPoints(id);
-      // This comes first, because any access to the container's files creates its mount points.
+      // Create the parent directories first, because any access to the container's files makes the
+      // engine create the mount points.
       await createParents(this.#context.docker, id, this.#volumeFiles);
-      // A file may lie in a mount, where the old instance would see it.
+      // A preflight copies no files. A file could be inside a mount, where the old instance would
+      // see it.
       if (this.#assignment.preflight) return await this.#checkOwners(id);
       await this.#putFiles(id);
       if (this.#assignment.instance === undefined)
@@ -324,7 +340,8 @@ export class ContainerAttempt implements RunningAttempt {
     const copied = files.filter(
       ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
     );
-    // These come first, because one of them may be the /etc/passwd that names an owner.
+    // Copy the files without permissions first, because one of them may be the /etc/passwd that
+    // defines the owner of another file.
     await putFiles(
       docker,
       id,
@@ -338,16 +355,17 @@ export class ContainerAttempt implements RunningAttempt {
     );
   }
 
-  /** Lets a misspelt owner fail the rollout before the old instance is stopped. */
+  /** Checks the owners of files, so that a typo fails the rollout before the old instance stops. */
   async #checkOwners(id: string): Promise<void> {
     const { docker, files } = this.#context;
     const { targets = [] } = this.#assignment.preflight ?? {};
-    // The container of a preflight lacks the files and volumes that could define further users.
+    // Skip the check if a file or volume replaces the list of users or groups. The container of a
+    // preflight has no files or volumes, so it would not know those users.
     if (!targets.some((each) => /^\/etc(\/passwd|\/group|\/)?$/.test(each)))
       await findOwners(docker, id, files);
   }
 
-  /** That is the one task with a service's config that starts. */
+  /** Apart from instances and preflights, only a `beforeRollout` task has a service's config. */
   get #isBeforeRollout(): boolean {
     const { config, instance, preflight } = this.#assignment;
     return config !== undefined && instance === undefined && !preflight;
@@ -366,7 +384,10 @@ export class ContainerAttempt implements RunningAttempt {
       });
   }
 
-  /** Creates a container that is never started, to read the image or to write to one mount. */
+  /**
+   * Creates a container that is never started. It is used to read the image, or to write to a
+   * mount.
+   */
   async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
     const { docker, labels, containerName } = this.#context;
     const name = `${containerName}.${mount === null ? 'reader' : 'writer'}`;
@@ -419,7 +440,9 @@ export class ContainerAttempt implements RunningAttempt {
     });
   }
 
-  /** Starts the watchdog once, if there is one. Returns why that failed, or null. */
+  /**
+   * Starts the watchdog, if the attempt has one that is not running yet. Returns an error or null.
+   */
   async #guard(id: string): Promise<string | null> {
     const { watchdog, docker } = this.#context;
     if (watchdog === null || this.#isGuarded) return null;
@@ -427,7 +450,7 @@ export class ContainerAttempt implements RunningAttempt {
     return watchdog.start(['container', id, docker.socket]);
   }
 
-  /** Waits for the rest of the output for as long as some arrives. */
+  /** Waits for the rest of the output, for as long as more of it keeps arriving. */
   async #drain(copied: Promise<void>): Promise<void> {
     for (let frames = -1; frames < this.#output.frames; ) {
       frames = this.#output.frames;
@@ -436,7 +459,9 @@ export class ContainerAttempt implements RunningAttempt {
     this.#output.markGap('the container engine stopped sending it');
   }
 
-  /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
+  /**
+   * Creates the container, and returns its id. Returns null if the attempt is stopped before that.
+   */
   async #create(): Promise<string | null> {
     const { docker, policy, clock, files } = this.#context;
     const { signal } = this.#preparing;
@@ -450,7 +475,8 @@ export class ContainerAttempt implements RunningAttempt {
       if (conflict === null && !signal.aborted) {
         const id = await this.#tryCreate(run, writes);
         if (id === null) continue;
-        // Two workers may have looked at the same time. Now at least one sees the other's container.
+        // Check again, because two workers may have checked at the same time. Now that this
+        // container exists, at least one of the workers will see the other's container.
         conflict = await findOtherWriter(docker, this.#assignment, writes);
         if (conflict === null) return id;
         await docker.remove(id);
@@ -461,7 +487,10 @@ export class ContainerAttempt implements RunningAttempt {
     return null;
   }
 
-  /** Returns the id of the container, or null if it has removed an obstacle for the next try. */
+  /**
+   * Tries to create the container, and returns its id. Returns null if the caller should try again,
+   * for example because the image was missing and has now been pulled.
+   */
   async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
     const { docker, containerName } = this.#context;
     try {
@@ -483,7 +512,7 @@ export class ContainerAttempt implements RunningAttempt {
       );
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
-      // Podman's status is 500.
+      // Podman reports a name conflict with status 500 instead of 409.
       if (error.status === 409 || /name is already in use/.test(error.message))
         return this.#findCreated(error);
       if (this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message))
@@ -495,8 +524,9 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   /**
-   * The name is taken. Either an earlier call created the container and its response was lost, or
-   * the instance is restarted in place, and its last container must go.
+   * Handles a container name that is already taken. If an earlier call created the container and
+   * its response was lost, that container is used. If the instance is being restarted in place, its
+   * previous container is removed.
    */
   async #findCreated(error: Error): Promise<string | null> {
     const { docker, containerName } = this.#context;
@@ -507,7 +537,10 @@ export class ContainerAttempt implements RunningAttempt {
     return null;
   }
 
-  /** Adds the network of its application, and its names unless it has a hosts file of its own. */
+  /**
+   * Connects the container to its application's network. It also mounts the hosts file with the
+   * names of the application's services, unless the container has its own /etc/hosts.
+   */
   async #joinNetwork(run: ContainerRun): Promise<ContainerRun> {
     const { network, files } = this.#context;
     if (network === null) return run;
@@ -515,11 +548,15 @@ export class ContainerAttempt implements RunningAttempt {
     const mounts = [...(run.mounts ?? [])];
     if (![...mounts, ...files].some(({ target }) => target === HOSTS_FILE))
       mounts.push({ source, target: HOSTS_FILE, readOnly: true });
-    // That file has its extra hosts.
+    // The hosts file already includes the container's extra hosts.
     return { ...run, mounts, network: network.name, extraHosts: [] };
   }
 
-  /** Repeats a call if another worker of this engine has just removed the network as unused. */
+  /**
+   * Runs a call that needs the application's network. Another worker on the same engine may just
+   * have removed that network as unused. In that case, the network is recreated and the call
+   * repeated.
+   */
   async #withNetwork<Result>(call: () => Promise<Result>): Promise<Result> {
     const { network } = this.#context;
     for (let losses = 0; ; losses++)
@@ -570,15 +607,17 @@ export class ContainerAttempt implements RunningAttempt {
       this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !isOomKilled)
         ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
-    // A restarting engine stops its containers, and many programs then exit with 0. So an
-    // unobserved exit counts only if the engine's events include the container's start and no kill.
+    // When an engine restarts, it stops its containers, and many programs then exit with 0. So an
+    // exit that the worker did not see counts only if the engine's events show the container's
+    // start, and show no kill.
     const wasSignalled = events.includes('kill') && stopMark !== 'ignoring';
     if (this.#exitedUnobserved && (!events.includes('start') || wasSignalled))
       return createOutcome('released', {
         ...fields,
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
-    // A pipeline exits with 0 if only its first part was killed.
+    // Exit code 0 is not enough, because a shell pipeline exits with 0 if only its first command
+    // was killed for lack of memory.
     if (exitCode === 0 && !isOomKilled)
       return this.#assignment.instance === undefined
         ? succeedWith(await fetchValueFile(this.#context.docker, this.#id as string), fields)

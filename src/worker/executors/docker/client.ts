@@ -43,8 +43,9 @@ export interface EngineInfo {
 }
 
 /**
- * Whether the engine holds a container to its memory limit. Podman's `MemoryLimit` describes only
- * the kernel, although a rootless engine cannot use the control groups of version 1.
+ * Whether the engine enforces the memory limits of containers. Podman's `MemoryLimit` only says
+ * what the kernel supports. It is true even for a rootless engine with version 1 of control groups,
+ * which such an engine cannot use.
  */
 export const limitsMemory = (info: EngineInfo): boolean =>
   info.MemoryLimit !== false &&
@@ -52,7 +53,7 @@ export const limitsMemory = (info: EngineInfo): boolean =>
   !(info.CgroupVersion === '1' && info.SecurityOptions?.includes('name=rootless'));
 
 export interface ContainerState {
-  /** The id of its first process, as the engine sees it. */
+  /** The id of the container's first process, as the engine sees it. */
   readonly Pid?: number;
   readonly Status:
     | 'created'
@@ -73,7 +74,7 @@ export interface ContainerState {
 }
 export interface ContainerSummary {
   readonly Id: string;
-  /** Each begins with a slash. */
+  /** Each name begins with a slash. */
   readonly Names: readonly string[];
   readonly State: ContainerState['Status'];
   /** Unix time in seconds. */
@@ -86,11 +87,11 @@ interface ContainerDetails {
   readonly Name: string;
   readonly State: ContainerState;
   readonly LogPath: string;
-  /** The id of its image. */
+  /** The id of the container's image. */
   readonly Image: string;
   readonly Config: {
     readonly Labels: ContainerSummary['Labels'];
-    /** Each is NAME=VALUE. */
+    /** Each entry has the form NAME=VALUE. */
     readonly Env: readonly string[];
     readonly StopSignal?: string;
     readonly User?: string;
@@ -106,14 +107,14 @@ interface ContainerDetails {
 
 export interface ImageDetails {
   readonly Id?: string;
-  /** As Go names it, such as `amd64`. */
+  /** The architecture under its Go name, such as `amd64`. */
   readonly Architecture?: string;
   readonly RepoTags?: readonly string[] | null;
-  /** Each is REPOSITORY@DIGEST. */
+  /** Each entry has the form REPOSITORY@DIGEST. */
   readonly RepoDigests?: readonly string[] | null;
   readonly Config?: {
     readonly Shell?: readonly string[];
-    /** The keys are the paths of its VOLUME lines. */
+    /** The keys are the paths that the image declares with VOLUME. */
     readonly Volumes?: object | null;
     /** Durations are nanoseconds. 0 stands for the default. */
     readonly Healthcheck?: {
@@ -159,11 +160,11 @@ export interface PullEvent {
   readonly error?: string;
 }
 
-/** The default timeout. To remove a large container takes seconds on a slow disk. */
+/** The default timeout. It is long, because removing a large container is slow on a slow disk. */
 const TIMEOUT_MS = 60_000;
 /** The prefix of Podman's own API, which it serves on the same socket. */
 const LIBPOD = '/v4.0.0/libpod';
-/** Docker's names for the states that only Podman has. */
+/** Maps the states that only Podman has to Docker's states. */
 const PODMAN_STATES: Record<string, ContainerState['Status']> = {
   configured: 'created',
   initialized: 'created',
@@ -189,14 +190,14 @@ export class DockerClient {
     this.socket = socket;
   }
 
-  /** Ends all requests, also those that wait for a container. */
+  /** Aborts all requests, including those that are waiting for a container to exit. */
   close(): void {
     this.#agent.destroy();
   }
 
   /**
-   * Lists the containers of workers that have this label, in any state. Any other container could
-   * have the label from its image, but an image cannot choose a name.
+   * Lists the containers that workers have created with this label, in any state. The name is
+   * checked too, because any container can inherit a label from its image, but not a name.
    */
   async list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
     const listed = await (
@@ -258,14 +259,16 @@ export class DockerClient {
     await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
   }
 
-  /** Takes a network in the form of Podman's own API. */
+  /** Creates a network through Podman's own API. `network` must be in the format of that API. */
   async createPodmanNetwork(network: object): Promise<void> {
     await this.#request(async (docker) =>
       text(await openStream(docker, 'POST', `${LIBPOD}/networks/create`, network)),
     );
   }
 
-  /** Does nothing if the network is gone, or in use, for which each engine has its own status. */
+  /**
+   * Removes a network, unless it is gone or in use. The engines use different statuses for that.
+   */
   async removeNetwork(id: string): Promise<void> {
     await this.#request((docker) => docker.getNetwork(id).remove()).catch(
       ignoreStatus(403, 404, 409, 500),
@@ -279,7 +282,7 @@ export class DockerClient {
     );
   }
 
-  /** Like `extract`, but it keeps the owners of the archive on any engine. */
+  /** Like `extract`, but the files keep the owners that they have in the archive, on any engine. */
   async extractWithOwners(id: string, archive: Readable, path: string): Promise<void> {
     const options = { path, copyUIDGID: false };
     await this.#request((docker, abortSignal) =>
@@ -334,7 +337,7 @@ export class DockerClient {
     ) as Promise<ContainerDetails>;
   }
 
-  /** Has no details if the image was deleted by force while a container uses it. */
+  /** Returns an empty object if the image was deleted by force while a container was using it. */
   async inspectImage(id: string): Promise<ImageDetails> {
     try {
       const image = (await this.#request((docker) =>
@@ -364,7 +367,8 @@ export class DockerClient {
     if (memory.stats) return { cpuMs, ...toMemoryFigures(memory.usage, memory.stats) };
     // Podman does not say how much of the memory is cached files, but the container's group does.
     const group = findCgroupOf((await this.inspect(id)).State.Pid ?? 0, 'memory');
-    // A worker in a container of its own sees other process ids than the engine.
+    // If the worker runs in a container itself, it sees different process ids than the engine does.
+    // So check that the control group really belongs to this container.
     const sample = group?.directory.includes(id) && measureGroup(group.version, group.directory);
     return { ...(sample || { memoryBytes: memory.usage, anonymousBytes: 0 }), cpuMs };
   }
@@ -396,20 +400,29 @@ export class DockerClient {
     return this.#get('/images/json');
   }
 
-  /** The ids of the images of any owner's containers. Without `all`, only running ones count. */
+  /**
+   * Lists the ids of the images that containers use, whoever has created those containers. Without
+   * `all`, only running containers count.
+   */
   async listUsedImages(query = { all: true }): Promise<string[]> {
     const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', query);
     return containers.map(({ ImageID }) => ImageID);
   }
 
-  /** Removes a name or an id. The image goes with its last name, unless a container has it. */
+  /**
+   * Removes an image by name or id. The engine deletes the image when its last name is removed,
+   * unless a container uses the image.
+   */
   async removeImage(name: string): Promise<void> {
     await this.#request((docker) => docker.getImage(name).remove({ noprune: true })).catch(
       ignoreStatus(404),
     );
   }
 
-  /** Podman forgets REPOSITORY@DIGEST when the image's tag moves on, so that becomes its id. */
+  /**
+   * Returns the name under which the engine knows an image. Podman forgets REPOSITORY@DIGEST when
+   * the tag moves to another image, so on Podman such a name is replaced by the image's id.
+   */
   async toLocalName(image: string): Promise<string> {
     const { digest } = splitImageName(image);
     if (digest === null || !(await this.isPodman())) return image;
@@ -421,7 +434,7 @@ export class DockerClient {
     return found?.Id ?? image;
   }
 
-  /** `path` must have no query of its own, whose last character docker-modem would cut off. */
+  /** `path` must not contain a query, because docker-modem would cut off its last character. */
   #get<Response>(path: string, query: object = {}, timeoutMs = TIMEOUT_MS): Promise<Response> {
     return this.#request(
       async (docker) => JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
@@ -437,13 +450,14 @@ export class DockerClient {
 
   /** Resolves when the container exits. Call start() first, or it resolves immediately. */
   async wait(id: string): Promise<void> {
-    // Read as a stream, which reports a lost connection. Container.wait() does not.
+    // Read the response as a stream, because Container.wait() does not report a lost connection.
     await this.#request(
       async (docker) => text(await openStream(docker, 'POST', `/containers/${id}/wait`)),
       null,
     );
     if (!(await this.isPodman())) return;
-    // While Podman unmounts a container that has stopped, its files seem to be missing or empty.
+    // Wait until Podman has unmounted the stopped container. Until then, the container's files seem
+    // to be missing or empty.
     for (let waitedMs = 0; waitedMs < UNMOUNT_MS; waitedMs += UNMOUNT_POLL_MS) {
       const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
       if (State.Status === 'exited') return;
@@ -451,7 +465,7 @@ export class DockerClient {
     }
   }
 
-  /** Resolves when the container has been removed. Only Docker is asked this (restart-watch.ts). */
+  /** Resolves when the container has been removed. Used only with Docker (restart-watch.ts). */
   async waitForRemoval(id: string, signal: AbortSignal): Promise<void> {
     const options = { _query: { condition: 'removed' }, _body: {} };
     await this.#request(async (docker) => {
@@ -478,7 +492,7 @@ export class DockerClient {
     const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
       (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
     );
-    // The init process passes the signal to its child only.
+    // The init process forwards the signal only to its direct children, so only they matter.
     const pids = new Set(Processes.map(([pid]) => pid));
     const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
     const children = Processes.filter(([, parent]) => roots.includes(parent));
@@ -518,18 +532,23 @@ export class DockerClient {
 
   /** Removes a container in any state, with its anonymous volumes. */
   async remove(id: string): Promise<void> {
-    // 409: another client is removing it.
+    // Status 409 means that another client is already removing the container.
     await this.#request((docker, abortSignal) =>
       docker.getContainer(id).remove({ force: true, v: true, abortSignal } as object),
     ).catch(ignoreStatus(404, 409));
   }
 
-  /** Streams the output until the exit (log-frames.ts). The container blocks if it is not read. */
+  /**
+   * Streams the container's output until it exits (log-frames.ts). The caller must keep reading the
+   * stream, or the container will block.
+   */
   attach(id: string, signal: AbortSignal): Promise<Readable> {
     return this.#openOutput('POST', `/containers/${id}/attach`, { stream: true }, signal);
   }
 
-  /** The log in frames, each with a time, a space, and a line or a part of one. */
+  /**
+   * Streams the log as frames. Each frame holds a timestamp, a space, and all or part of a line.
+   */
   logs(id: string, range: LogRange, signal: AbortSignal): Promise<Readable> {
     const { follow = false, since, until } = range;
     const toSeconds = (wallMs = 0): string => (wallMs === 0 ? '0' : (wallMs / 1000).toFixed(3));
@@ -545,15 +564,16 @@ export class DockerClient {
   ): Promise<Readable> {
     const options = { _query: { ...query, stdout: true, stderr: true }, _body: {} };
     const stream = await this.#request((docker) => openStream(docker, method, `${path}?`, options));
-    // A reader that starts later still gets the error.
+    // Keep an early error from crashing the process. A reader that starts later still gets the
+    // error.
     stream.on('error', () => {});
     return addAbortSignal(signal, stream);
   }
 
   /**
-   * Returns the events of a container up to now (`wallMs`), oldest first: `start`, `kill`, `oom`,
-   * `die`. The engine has only the last 256 events of all containers, and none from before its own
-   * start.
+   * Returns a container's events up to the time `wallMs`, oldest first, such as `start`, `kill`,
+   * `oom` and `die`. The engine remembers only the last 256 events of all containers together, and
+   * forgets them when it restarts.
    */
   async events(id: string, wallMs: WallTime): Promise<string[]> {
     const query = { since: 0, until: Math.ceil(wallMs / 1000) + 1, filters: { container: [id] } };
@@ -574,7 +594,7 @@ export class DockerClient {
     abortSignal: AbortSignal,
     onEvent: (event: PullEvent) => void,
   ): Promise<void> {
-    // A pull that fails after it has begun has the status 200.
+    // If a pull fails after it has begun, the status is still 200, and the error comes as an event.
     let error: string | undefined;
     await this.#request(
       async (docker) =>
@@ -611,8 +631,8 @@ export class DockerClient {
     } catch (error) {
       if (error instanceof DockerApiError) throw error;
       const { statusCode, message } = error as Error & { readonly statusCode?: number };
-      // dockerode's prefix guesses the reason from the status, such as "no such container" for a
-      // missing network.
+      // Remove the prefix that dockerode adds. It guesses the reason from the status, and can be
+      // wrong: it says "no such container" for a missing network.
       if (statusCode !== undefined)
         throw new DockerApiError(
           statusCode,
@@ -629,10 +649,12 @@ export class DockerClient {
 }
 
 async function connect(socketPath: string, agent: Agent): Promise<Docker> {
-  // Loaded even without an engine: when one appears, an upgrade may have replaced these files.
+  // Load these modules even if no engine is running yet. By the time an engine appears, an upgrade
+  // of Quorate may have replaced their files.
   const [{ default: Dockerode }] = await Promise.all([import('dockerode'), import('tar-stream')]);
   accessSync(socketPath, constants.W_OK);
-  // Each option overrides a default from the DOCKER_* variables or the application's global agent.
+  // Set every option explicitly, or dockerode would take it from the DOCKER_* variables or from the
+  // application's global agent.
   return new Dockerode({
     socketPath,
     host: '',
@@ -669,8 +691,9 @@ async function forEachLine<Line>(
 }
 
 /**
- * DOCKER_HOST (null if not a unix socket), else the socket of Docker's current context, else the
- * first usual socket found, else Docker's.
+ * Finds the engine's socket. If DOCKER_HOST is set, it decides, and the result is null unless it
+ * names a Unix socket. Otherwise the function tries Docker's current context, and then the usual
+ * paths of Docker and Podman. If none of them exists, it returns Docker's default path.
  */
 export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;

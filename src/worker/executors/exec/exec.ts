@@ -72,7 +72,7 @@ export const INHERITED_VARIABLES = [
   ...GPU_VARIABLES,
 ] as const;
 
-/** How long to wait for a process after SIGKILL. It can be stuck in the kernel. */
+/** How long to wait for a process to exit after SIGKILL. A process can be stuck in the kernel. */
 const KILL_WAIT_MS = 5000;
 
 export interface ExecOptions {
@@ -85,7 +85,7 @@ export interface ExecOptions {
   readonly isolation?: Isolation | null;
   /** Whether this node offers GPUs. If it does, a program sees only the GPUs that its task has. */
   readonly hasGpus?: () => boolean;
-  /** Without it, programs can use more than they asked for. */
+  /** Enforces resource limits. Without this, programs can use more than they have asked for. */
   readonly limits?: Pick<CgroupLimits, 'create'> | null;
   /** Default: the worker's own user. */
   readonly user?: ExecUser | null;
@@ -263,7 +263,7 @@ function ownLoginVariables(): Record<string, string> {
     const { username, homedir } = userInfo();
     return { ...loginVariables(username), HOME: homedir };
   } catch {
-    // The user id has no account.
+    // The worker's user id has no entry in the system's list of accounts.
     return loginVariables(String(process.getuid?.()));
   }
 }
@@ -277,7 +277,7 @@ interface AttemptContext {
   readonly onStarted: ExecutorHooks['onStarted'];
   readonly group: AttemptCgroup | null;
   readonly watchdog: Watchdog | null;
-  /** The program starts after this. */
+  /** The program does not start until this promise has resolved. */
   readonly prepared: Promise<void> | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -297,13 +297,16 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   #stopReason: StopReason | null = null;
   #signalled = false;
   /**
-   * Whether the stop signal reached the program. If so, even exit code 0 may mean unfinished work.
+   * Whether the stop signal has reached the program. If it has, even exit code 0 may mean that the
+   * work is unfinished.
    */
   #interrupted = false;
   #killed = false;
-  /** Why it was killed for the size of its scratch directory, or null. */
+  /**
+   * Set if the program was killed because its scratch directory grew too large. It is the reason.
+   */
   #eviction: string | null = null;
-  /** A process of the attempt is left after SIGKILL. */
+  /** One of the attempt's processes has survived SIGKILL. */
   #survived = false;
   #onGone: (() => void) | null = null;
   #killAt = Number.POSITIVE_INFINITY;
@@ -328,7 +331,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   stop(reason: StopReason, graceMs: number): void {
     if (this.#finished) return;
-    // A program that has ended keeps its outcome. Only the processes that it left are stopped.
+    // A program that has already exited keeps its outcome. The stop then only affects the processes
+    // that the program has left behind.
     if (this.#exit === null) this.#stopReason ??= reason;
     if (this.#launcher === null) this.#finish();
     else this.#stopWithin(graceMs);
@@ -339,7 +343,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     else this.#launcher.kill();
   }
 
-  /** There is no grace period, in which it would fill the rest of the disk. */
+  /** Kills the program without a grace period, during which it could fill the rest of the disk. */
   evict(reason: string): void {
     this.#log('warn', `a program is killed: ${reason}`);
     if (this.#exit === null) this.#eviction = reason;
@@ -395,7 +399,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
   }
 
   onLost(reason: string): void {
-    // Without a namespace, the program can have outlived its supervisor.
+    // Without a process namespace, the program may have outlived its supervisor.
     const { watchdog } = this.#context;
     if (watchdog === null) this.#endWithoutLauncher(reason);
     else void watchdog.kill().then(() => this.#endWithoutLauncher(reason));
@@ -437,7 +441,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#context.onStarted?.();
   }
 
-  /** Signals each process once, and kills after `graceMs`. Later calls can only shorten that. */
+  /**
+   * Sends the stop signal to each process once, and kills the processes after `graceMs`. A later
+   * call can shorten the grace period, but cannot extend it.
+   */
   #stopWithin(graceMs: number): void {
     if (!this.#signalled) {
       this.#signalled = true;
@@ -483,7 +490,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     };
     const name = signal === null ? null : signalName(signal);
     const fields = {
-      // Real-time signals have no names, so they are reported as shells do.
+      // Real-time signals have no names, so report them as a shell does: 128 plus their number.
       exitCode: signal !== null && name === null ? 128 + signal : code,
       signal: name,
       ...output.result(),
@@ -500,8 +507,8 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       return codedFailure('outOfDisk', this.#eviction, fields);
     const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
-    // Checked before the exit code, because a pipeline exits with 0 if only its first part was
-    // killed.
+    // Check this before the exit code, because a shell pipeline exits with 0 if only its first
+    // command was killed.
     const exhausted = group?.outOfMemory(signal === 9 || code === 137) ?? null;
     if (exhausted === 'task')
       return codedFailure(

@@ -75,7 +75,10 @@ import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-inp
 import { Steps } from './steps/steps.js';
 import { isSuspension } from './steps/unanswered.js';
 
-/** The names of 0.3.0. They do not compile, but a handler in JavaScript would read undefined. */
+/**
+ * The names that fields had in 0.3.0. TypeScript rejects them, but a handler in JavaScript would
+ * silently read undefined, so the context still has them.
+ */
 interface FormerNames {
   readonly workflowStep: HandlerContext['workflowMember'];
 }
@@ -118,7 +121,7 @@ function toFunction(name: string, handler: Handlers[string]): Handler {
     );
 }
 
-/** A handler with its middleware and the check of its input. */
+/** A handler that has been wrapped in its middleware and in the check of its input. */
 interface PreparedHandler {
   readonly run: Handler;
   readonly errors: readonly ErrorClass[];
@@ -183,7 +186,8 @@ interface OfAttempt {
 }
 /**
  * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
- * generation, from where it would hold each attempt and its input until a full collection.
+ * generation, so a getter per context would keep each attempt and its input alive until the next
+ * full garbage collection.
  */
 const SIGNAL_PROPERTY = {
   enumerable: true,
@@ -193,7 +197,7 @@ const SIGNAL_PROPERTY = {
   },
 };
 
-/** PERF: on the hot path, so the timer and the AbortController are created lazily. */
+/** PERF: this class is on the hot path, so it creates its timer and AbortController lazily. */
 class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly done: Promise<ExecutionOutcome>;
   onIdleChanged: CodeOwner['onIdleChanged'];
@@ -203,12 +207,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #maxBlockMs: number;
-  /** When the timeout ends. Infinity if there is none, or while it rests. */
+  /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
   #hasRun = false;
   #finished = false;
-  /** The function itself has returned or thrown. */
+  /** The handler's function has returned or thrown. The attempt may have ended before that. */
   #settled = false;
   #onSettled: (() => void) | null = null;
   #stopReason: StopReason | null = null;
@@ -216,13 +220,13 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #isWorkerClosing = false;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
-  /** For steps inside `nonCancellable`. */
+  /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
   #uncancelledController: AbortController | null = null;
   readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
-  /** Kept for the first step, if the handler has a schema. */
+  /** The input as the handler's schema has parsed it. It is stored when the first step begins. */
   #parsedInput: ParsedInput | null = null;
-  /** Of the innermost middleware, which passes the error outwards. */
+  /** The listener of the innermost middleware, which passes a suspension on to the outer layers. */
   #onSuspended: ((error: unknown) => void) | null = null;
 
   constructor(
@@ -258,8 +262,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #run(input: unknown): void {
     this.#hasRun = true;
-    // Even the check whether the result is a promise can run code of the handler, and throw: a
-    // getter, a proxy or its own `then`.
+    // Even checking whether the result is a promise can throw, because it can run the handler's
+    // code through a getter, a proxy or a custom `then`.
     try {
       const { run } = this.#handler;
       const returned = runAs(this, () => run(input, this.#createContext()));
@@ -274,7 +278,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     }
   }
 
-  /** Like `withInput`, but a task that has begun keeps the input that its first run had. */
+  /** Like `withInput`, but a task that has begun its steps reuses the input from its first run. */
   withParsedInput(
     name: string,
     schema: AnySchema,
@@ -363,7 +367,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #step(...values: Parameters<Steps['step']>): Promise<unknown> {
-    // Its time has run out behind a limiter. A task with a single attempt must not start again.
+    // The attempt has timed out while this step was waiting behind a limiter. Suspend the task so
+    // that it can continue, unless it has only one attempt and so must not start again.
     if (this.#stopReason === 'timeout' && followsBackoff() && this.#assignment.maxAttempts > 1)
       this.#openHistory()
         .suspendAfterStop()
@@ -418,7 +423,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return this.#steps;
   }
 
-  /** A handler that has noticed its signal may have ended early. */
+  /**
+   * Whether the handler's return value counts. A handler that has noticed its abort signal may have
+   * returned before it finished its work.
+   */
   get #hasCompleted(): boolean {
     return this.#stopReason === null || (mayRunToEnd(this.#stopReason) && !this.#noticedStop);
   }
@@ -438,13 +446,17 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     if (this.#finished || this.#stopReason !== null || this.#steps?.admitOutput() === false) return;
     const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
     if (typeof value === 'number' && value >= 0 && value <= 1) this.#hooks.progress(value, text);
-    // A division by a total of 0 must not fail the task.
+    // A fraction such as `done / total` is not finite if the total is 0. That must not fail the
+    // task.
     else if (value === null || (typeof value === 'number' && !Number.isFinite(value)))
       this.#hooks.progress(null, text);
     else this.#hooks.progress(null, text, toProgressData(value, this.#resources.secrets));
   }
 
-  /** A preempted handler may outlast `graceMs` and succeed, unless another stop follows. */
+  /**
+   * Aborts the handler's signal, and ends the attempt after `graceMs`. A preempted handler may run
+   * for longer than that and still succeed, unless it is also stopped for another reason.
+   */
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     this.#isWorkerClosing ||= isWorkerClosing;
     this.#steps?.stop(reason);
@@ -470,7 +482,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         },
       );
       this.#timer = null;
-      // Its slot is taken until it returns in any case, so dropping its result would free nothing.
+      // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
+      // its result would free nothing, so only report the attempt as stuck.
       if (reason === 'preempted' && !this.#noticedStop)
         this.#hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.#hooks.output));
       else this.#end(this.#stoppedOutcome());
@@ -480,7 +493,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   remainingBlockMs(blockedMs: number): number {
     const { timeout, stopTimeout } = this.#assignment;
     if (timeout === 0) return this.#maxBlockMs - blockedMs;
-    // Code outside the steps can block while the timeout rests.
+    // Code outside the steps can block the event loop even while the timeout is paused.
     const isResting = this.#timeoutAt === Number.POSITIVE_INFINITY;
     return stopTimeout + (isResting ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs());
   }
@@ -539,7 +552,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       this.#end(this.#toOutcome(end));
     }
     if (end.type === 'returned' || end.type === 'threw') return;
-    // The handler may never settle, so its middleware and its signal are told instead.
+    // The handler's promise may never settle now, so notify its middleware and abort its signal.
     const message = describeEnd(end);
     if (end.type === 'suspended') this.#onSuspended?.(new SuspendedError(message));
     else this.#onSuspended?.(end.type === 'aborted' ? end.error : this.#stoppedError(end.reason));
@@ -556,7 +569,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return withDetails(outcome, end.error, new SecretMask(this.#resources.secrets));
   }
 
-  /** The timer of the timeout cannot run while a handler blocks the main loop. */
+  /** Checks the timeout directly, because its timer cannot fire while a handler blocks the loop. */
   #checkTimeout(): void {
     const { timeout } = this.#assignment;
     // PERF: most tasks have no timeout.
@@ -580,7 +593,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 }
 
-/** The handler has done its work, so it must not run again. */
+/** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
 const invalidResult = (error: string): ExecutionOutcome =>
   createOutcome('failed', { error, nonRetryable: true });
 
@@ -595,7 +608,8 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   }
   if (encoded === undefined)
     return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
-  // Readers of plain JSON would reject it. Each level takes two characters.
+  // Clients that read plain JSON would reject a value that nests too deeply. Each level takes at
+  // least two characters, so a short value does not need to be parsed.
   if (
     typeof encoded === 'string' &&
     encoded.length > 2 * MAX_JSON_DEPTH &&

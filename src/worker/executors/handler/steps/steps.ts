@@ -108,13 +108,19 @@ export class Steps {
   #callCount = 0;
   /** The calls that have no answer yet, by key. */
   readonly #open = new Map<string, Call>();
-  /** The handler has got no entry with this index or a higher one. */
+  /**
+   * How far the handler has come in its history. It has not been given any entry from this index
+   * on.
+   */
   #seen = 0;
-  /** `#seen` after the last answer that was not the value of a step. */
+  /** The value that `#seen` had after the last answer other than a step's result. */
   #beginsAt = 0;
-  /** How far earlier runs are known to have come. */
+  /** How far in the history earlier runs are known to have come. */
   readonly #replayedThrough: number;
-  /** The notes of a task that has no history yet, and may never need one. Otherwise null. */
+  /**
+   * Notes that have not been written, because the task has no history yet and may never need one.
+   * This is null once the task has a history.
+   */
   #deferredNotes: NewEntry[] | null;
   #unstoredNotes = 0;
   readonly #storedErrors = new Set<unknown>();
@@ -189,7 +195,7 @@ export class Steps {
     });
   }
 
-  /** Whether a wait for this signal goes on that the handler has called before its last answer. */
+  /** Whether a wait for this signal is still open from before the handler's most recent answer. */
   #hasEarlierWait(name: string): boolean {
     for (const call of this.#open.values()) {
       if (call.seen === this.#seen) break;
@@ -214,7 +220,9 @@ export class Steps {
     });
   }
 
-  /** A step, because a child can be retried later, and every run must get the same answer. */
+  /**
+   * Runs as a step, because a child can be retried later, and a replay must get the same answer.
+   */
   getFailedChildren(name: string): Promise<unknown> {
     const stored = this.#replay.calls.get(toKey(name));
     if (stored?.kind !== 'children' || stored.outcome === null || this.#open.has(stored.key)) {
@@ -227,7 +235,10 @@ export class Steps {
     );
   }
 
-  /** Ends the handler. The managers replace its history when the attempt reports its suspension. */
+  /**
+   * Ends the handler. When the attempt reports its suspension, the managers replace the task's
+   * history with a new history that holds this input.
+   */
   continueAsNew(input: unknown): Promise<never> {
     const name = 'continueAsNew';
     this.#onCall();
@@ -235,7 +246,8 @@ export class Steps {
       this.#requireOutsideBody(name);
       if (this.#phase.name !== 'running') return forever();
       const payload = encodeStored(name, input, this.#mask);
-      // A cancel that this history has inherited must not be passed on for ever.
+      // If this history has inherited a cancel from the previous history, deliver the cancel now.
+      // Otherwise a handler could keep passing it on and never stop.
       if (
         this.#phase.cancel === null &&
         this.continuedWith !== null &&
@@ -252,7 +264,7 @@ export class Steps {
     }
   }
 
-  /** The input that takes the place of the task's own, or null. */
+  /** The input from `continueAsNew`, which replaces the task's original input, or null. */
   get continuedWith(): SerializedValue | null {
     return this.#replay.continuedWith;
   }
@@ -289,12 +301,15 @@ export class Steps {
         payload,
         this.#seen,
       );
-      // Code that reacts to an answer runs while the next turn is scheduled.
+      // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
+      // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
       if (written !== null && !this.#isInBody && !this.#isScheduled && this.#turns.isEmpty)
         this.#checkpoints.onMoved(name, this.#seen);
-      // The first step appends its `begin` later, and what was read must be stored before it changes.
+      // The first step writes its `begin` entry only later. Write the notes now, because the value
+      // that the handler has read from a checkpoint must be stored before the checkpoint changes.
       if (this.#callCount > 0) this.#writeDeferredNotes();
-      // Only code that is never replayed learns that its attempt is over.
+      // If the write fails, only code that is never replayed may see the error. Other code could
+      // catch the error, and take a path that its replay would not take.
       const mayCatch = this.#isInBody || this.#deferredNotes !== null;
       return this.inTurn(
         new Promise((resolve, reject) => {
@@ -317,13 +332,16 @@ export class Steps {
     }
   }
 
-  /** Settles like `work`. Until then the handler gets no other answer, and is not suspended. */
+  /**
+   * Delivers the result of `work` to the handler in its turn. Until then, the handler gets no other
+   * answer, and the task is not suspended.
+   */
   inTurn<Value>(work: Promise<Value>): Promise<Value> {
     if (this.#isInBody || this.#phase.hasEnded) return work;
     return new Promise((resolve, reject) => this.#answer(work, resolve, reject));
   }
 
-  /** What the schema made of the input in an earlier run, or null. */
+  /** The input as the handler's schema parsed it in an earlier run, or null. */
   get storedInput(): ParsedInput | null {
     return this.#replay.input;
   }
@@ -332,14 +350,20 @@ export class Steps {
     this.#note({ type: 'input', input });
   }
 
-  /** Whether a line or progress of the calling code is new. It is not if an earlier run came here. */
+  /**
+   * Whether a log line or progress report from the calling code should be published. It is dropped
+   * if an earlier run has already come this far, so that a replay does not repeat its output.
+   */
   admitOutput(): boolean {
     if (this.#isInBody) return true;
     this.#lastNotes.loggedAt = this.#seen;
     return this.#seen > this.#replayedThrough;
   }
 
-  /** Fails the attempt, unless the error is the cancel, which every open wait throws. Says which. */
+  /**
+   * Fails the attempt, and returns true. The cancel error is ignored and returns false, because
+   * every open wait rejects with that error, whether or not the handler awaits the wait.
+   */
   onUncaughtError(error: unknown): boolean {
     if (this.#phase.cancel !== null && error === this.#phase.cancel) return false;
     this.#abort(error);
@@ -351,7 +375,7 @@ export class Steps {
     return this.#unanswered.hasRejected;
   }
 
-  /** No body starts any more. The handler continues in another attempt. */
+  /** Stops starting the bodies of steps. The handler can continue in another attempt. */
   stop(reason: StopReason): void {
     const isUnderWay = !this.#phase.isAborted && !this.#phase.hasEnded;
     this.#phase.stop ??= { reason, isTimeoutInStep: isUnderWay && this.#suspendIfFree(reason) };
@@ -375,16 +399,23 @@ export class Steps {
     return true;
   }
 
-  /** A wait that has lost a race must not suspend the task while its middleware finishes. */
+  /**
+   * Marks the open calls as abandoned. Otherwise, a wait that has lost a race could suspend the
+   * task while the handler's middleware is finishing.
+   */
   abandonCalls(): void {
     for (const call of this.#open.values()) call.isAbandoned = true;
   }
 
-  /** The steps that the handler has called still run to their end, but nothing new begins. */
+  /**
+   * Called when the handler has returned or thrown. The steps that it has already called still run
+   * to their end, but no new call begins.
+   */
   onHandlerEnd(end: HandlerEnd): void {
     const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
     const isFinal = errors.some((error) => this.#storedErrors.has(error));
-    // An AggregateError of the cancel and of a failed undoing is a failure.
+    // If the handler throws the cancel together with the error of a step that failed to undo its
+    // work (in an AggregateError), the task has failed.
     const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
     if (this.#phase.cancel !== null && (end.type === 'returned' || isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
@@ -392,7 +423,10 @@ export class Steps {
     this.#schedule();
   }
 
-  /** The handler's own code has gone on. If the run has suspended, that was too early. */
+  /**
+   * Called when the handler's own code has continued. If the run has been suspended already, the
+   * suspension came too early, and the task is resumed.
+   */
   onContinued(): void {
     if (this.#phase.name !== 'suspending' && this.#phase.name !== 'suspended') return;
     this.#phase.end('ended');
@@ -417,7 +451,10 @@ export class Steps {
     return this.#scope?.step != null;
   }
 
-  /** `begin` checks the arguments, and appends the beginning of a wait that is new. */
+  /**
+   * Handles a call of a step, a wait or children. `begin` checks the arguments and, if the call is
+   * a new wait, appends its beginning to the history.
+   */
   #call(
     kind: CallKind,
     name: string,
@@ -438,12 +475,14 @@ export class Steps {
       const isCancellable = this.#scope === null;
       const seen = this.#seen;
       const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
-      // A wait can fail while the handler awaits a step, and be awaited afterwards.
+      // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
+      // not count as an unhandled rejection.
       if (kind !== 'step') call.answer.catch(() => {});
       if (isCancellable && this.#phase.cancel !== null && (stored?.nonCancellable ?? true))
         this.#rejectAsCancelled(call);
       else {
-        // A handler that has noticed its stop may be on a path that its next run does not take.
+        // Do not store a new wait after a stop. A handler that has noticed the stop may be on a
+        // path that its next run will not take.
         if (kind === 'step' || stored !== undefined || this.#phase.stop === null)
           begin(call, stored === undefined);
         this.#open.set(key, call);
@@ -478,7 +517,10 @@ export class Steps {
     this.#names.add(name);
   }
 
-  /** Fails the task. Only a body gets the error, because the attempt waits for its end. */
+  /**
+   * Fails the task because of an invalid call. The error is thrown only inside a step's body,
+   * because the attempt cannot end until that body has ended.
+   */
   #refuse(name: string, error: unknown, drop = forever): Promise<never> {
     this.#abort(toEngineError(name, error));
     if (!this.#isInBody) return drop();
@@ -486,7 +528,10 @@ export class Steps {
     return Promise.reject(error);
   }
 
-  /** Turns a step into a failure, so that a retry runs it again, and fails the task. */
+  /**
+   * Called when the handler reads a part of a step's result that could not be stored. It fails the
+   * task, and records the step as failed, so that a retry will run the step again.
+   */
   #onLostPartRead(name: string, error: Error): void {
     if (this.#isInBody) (this.#scope as Scope).isRefused = true;
     if (this.#phase.isAborted) return;
@@ -581,12 +626,15 @@ export class Steps {
       .then(() => this.#schedule());
   }
 
-  /** Managers end the open waits. A step that may have begun still runs, so its outcome is known. */
+  /**
+   * Delivers a cancel if its turn has come, and returns whether it did. The managers end the open
+   * waits. A step that may already have begun still runs, so that the handler learns its outcome.
+   */
   #deliverCancel(): boolean {
     const index = this.#replay.cancelIndex;
     if (index === null || this.#phase.cancel !== null || this.#turns.hasAnswerBefore(index))
       return false;
-    // The handler has not yet made the calls that it made before the cancel.
+    // This replay has not yet repeated the calls that the handler made before the cancel.
     if (this.#open.size === 0 && this.#seen <= this.#replayedThrough) return false;
     this.#noticeCancel(index);
     return true;
@@ -609,7 +657,7 @@ export class Steps {
     });
   }
 
-  /** Advances after the handler has reacted to all that it has got so far. */
+  /** Schedules `#advance` for when the handler has reacted to all the answers that it has got. */
   #schedule(): void {
     if (this.#isScheduled || this.#phase.hasEnded) return;
     this.#isScheduled = true;
@@ -619,7 +667,7 @@ export class Steps {
       try {
         scopes.run(NO_SCOPE, () => this.#advance());
       } catch (error) {
-        // Managers do not open payloads, so that of a signal can be damaged.
+        // The managers never look inside payloads, so a signal's payload may be invalid.
         this.#abort(
           codedError('invalidPayload', `a stored value cannot be read: ${safeString(error)}`),
         );
@@ -645,7 +693,8 @@ export class Steps {
     }
     const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
     if (end?.type === 'suspended' && this.#bodies.leavesRetry) {
-      // The task need not wait for the end of the drain before it continues on another worker.
+      // Stop now, so that the task can continue on another worker without waiting for the drain to
+      // end.
       this.stop('shutdown');
       return;
     }
@@ -660,7 +709,8 @@ export class Steps {
 
   #end(end: RunEnd): void {
     const steps = [...this.#open.values()].filter(({ kind }) => kind === 'step');
-    // A handler whose steps reject goes on for that reason, which must not resume its task.
+    // Open steps are rejected below, which makes the handler continue. That must not be mistaken
+    // for a suspension that came too early, so only a run without open steps may resume its task.
     const mayResume =
       end.type === 'suspended' && this.#phase.name === 'running' && steps.length === 0;
     this.#phase.end(mayResume ? 'suspending' : 'ended');
@@ -675,7 +725,10 @@ export class Steps {
       this.#unanswered.reject(steps, describeEnd(end));
   }
 
-  /** Whether the next answer would overtake that of a stored call which this run has not made yet. */
+  /**
+   * Whether the history has an earlier answer, for a call that this run has not made yet.
+   * Delivering the next answer now would change the order of the answers.
+   */
   #wouldSkipOutcome(): boolean {
     const cancelIndex = this.#phase.cancel === null ? this.#replay.cancelIndex : null;
     const next = Math.min(this.#turns.nextIndex, cancelIndex ?? Number.POSITIVE_INFINITY);
@@ -687,7 +740,10 @@ export class Steps {
     return mayGoOn && this.#linger.wait(() => this.#schedule());
   }
 
-  /** For a run in which nothing is under way. Returns null while the handler runs other code. */
+  /**
+   * Decides how the run ends, once no body is running and no write is under way. Returns null if
+   * the handler is still busy with code outside its steps.
+   */
   #findEnd(): RunEnd | null {
     const { abortion, handlerEnd, stop } = this.#phase;
     if (abortion !== null) return abortion;

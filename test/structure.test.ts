@@ -128,6 +128,8 @@ const LAYERS: Record<string, readonly string[]> = {
     'leadership',
     'replica',
     'backup',
+    'summaries',
+    'alerts',
     'api',
     'bootstrap',
     'metrics',

@@ -1,6 +1,7 @@
 /** The second stage of a manager's start: the API around a running replica, without any port. */
 import { createHttpTransport } from '../client/http-call.js';
 import type { MetricsPage } from '../metrics/page.js';
+import { readLastWriteAlert } from './alerts/last-write.js';
 import { Authorizer } from './api/access/authorizer.js';
 import { ANONYMOUS } from './api/access/roles.js';
 import type { ApiHandlers } from './api/api.js';
@@ -17,7 +18,6 @@ import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { syncCas } from './bootstrap/keyring.js';
 import { newConsoleKey } from './keys/console.js';
-import { readLastWriteAlert } from './last-write.js';
 import type { ManagerContext } from './lifecycle.js';
 import type { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';

@@ -1,54 +1,6 @@
-/** The codes of the alerts, each with its usual level (docs/operations/alerts.md). */
-export const ALERT_LEVELS = {
-  noLeader: 'bad',
-  bootstrapping: 'warn',
-  managerSilent: 'bad',
-  managerRepairing: 'warn',
-  lastWriteDamaged: 'bad',
-  stateDiverged: 'bad',
-  stateMismatch: 'bad',
-  clockSkewed: 'warn',
-  flagsDiffer: 'warn',
-  controllerDisabled: 'warn',
-  secretsNotBackedUp: 'warn',
-  backupFailing: 'bad',
-  diskLow: 'warn',
-  snapshotTooLarge: 'bad',
-  disksFull: 'bad',
-  stateNearlyFull: 'warn',
-  heapTooSmall: 'warn',
-  payloadStorageNearlyFull: 'warn',
-  nodesSilent: 'warn',
-  nodeLost: 'bad',
-  nodeDegraded: 'bad',
-  nodeFailing: 'warn',
-  firewallMissing: 'warn',
-  memoryLimitUnenforced: 'warn',
-  volumeDataLeft: 'warn',
-  nodeDiskLow: 'warn',
-  noNodeReady: 'warn',
-  taskUnschedulable: 'bad',
-  taskStuck: 'warn',
-  tasksFailed: 'warn',
-  workflowFailed: 'bad',
-  scheduleFailing: 'bad',
-  serviceDegraded: 'bad',
-  serviceBlocked: 'warn',
-  proxySilent: 'bad',
-  serviceMemoryHigh: 'warn',
-  spreadUneven: 'warn',
-  imageVolumeNotKept: 'warn',
-  rolloutFailed: 'bad',
-  rolloutRolledBack: 'warn',
-  clusterPaused: 'warn',
-  queuePaused: 'warn',
-  queueFailing: 'bad',
-  queueLate: 'warn',
-  queueFull: 'warn',
-  groupHalted: 'bad',
-} as const;
-/** The kind of an alert. It does not change between releases. */
-export type AlertCode = keyof typeof ALERT_LEVELS;
+import { ALERT_KINDS, type AlertCode } from './alert-kinds.js';
+
+export type { AlertCode };
 
 /** A problem that needs a person. `code` and `subject` together identify it. */
 export interface Alert {
@@ -69,7 +21,7 @@ export const createAlert = (
   subject: string | null,
   text: string,
   about: string | null = null,
-): Alert => ({ code, subject, level: ALERT_LEVELS[code], text, about });
+): Alert => ({ code, subject, level: ALERT_KINDS[code].level, text, about });
 
 export const isSameAlert = (a: Alert, b: Alert): boolean =>
   a.code === b.code && a.subject === b.subject;

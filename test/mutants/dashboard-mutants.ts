@@ -13,7 +13,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'paused-in-backlog',
     'the overview counts the tasks of paused queues as backlog',
-    'src/manager/api/handlers/overview/queue-summary.ts',
+    'src/manager/summaries/queues.ts',
     "isPaused(paused, name) ? 'paused' : 'backlog'",
     "'backlog'",
     unit('the overview splits the pending tasks'),

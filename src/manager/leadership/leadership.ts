@@ -1,7 +1,6 @@
 import type { Term } from '../../../raft/ids.js';
 import { queueView } from '../../cluster/queries/queues.js';
 import type { ClusterEvent } from '../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../model/alert.js';
 import { isAtMostOnce } from '../../model/attempts.js';
 import type { Command, CommandBatch, ReportItem } from '../../model/command.js';
 import type { NodeId, Session } from '../../model/ids.js';
@@ -399,20 +398,6 @@ export class Leadership implements ControllerContext {
       bottleneck: findBottleneck(state, view, nowMs, pausedBy),
       ...this.host.recorder.describe(state, name, nowMs),
     };
-  }
-
-  alerts(): Alert[] {
-    const { name, disabledControllers = [] } = this.host.config;
-    return [
-      ...disabledControllers.map((disabled) =>
-        createAlert(
-          'controllerDisabled',
-          disabled,
-          `The controller ${disabled} is disabled on the leader, ${name}, so its work is not done. Restart the manager without --disable-controller.`,
-        ),
-      ),
-      ...this.#controllers.flatMap(({ controller }) => controller.alerts?.() ?? []),
-    ];
   }
 
   end(update: AssignmentUpdate & { readonly type: 'end' }): void {

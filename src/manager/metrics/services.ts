@@ -1,7 +1,7 @@
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import { getProxySilentMs, hasRoute } from '../api/handlers/overview/proxy-alerts.js';
+import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
 import { toSummary } from '../api/handlers/services/views.js';
 import type { Replica } from '../replica/replica.js';
 import { oncePerScrape } from './samples.js';

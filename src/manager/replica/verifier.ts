@@ -27,7 +27,6 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import { type LocalSnapshot, type Storage, StorageError } from '../../../storage/storage.js';
-import { type Alert, createAlert } from '../../model/alert.js';
 import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Clock } from '../../shared/clock.js';
@@ -183,26 +182,14 @@ export class Verifier {
     };
   }
 
-  /** The current problems that need a person. */
-  alerts(): Alert[] {
-    const alerts = this.#managers
-      .filter(({ id }) => this.hasDiverged(id))
-      .map(({ name }) =>
-        createAlert(
-          'stateDiverged',
-          name,
-          `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/operations/runbook.md#quoratestatediverged`,
-        ),
-      );
-    if (this.hasMismatch)
-      alerts.push(
-        createAlert(
-          'stateMismatch',
-          null,
-          `The managers' states differed at revision ${this.#compared.revision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`,
-        ),
-      );
-    return alerts;
+  /** The names of the managers whose state differs from the state of the majority. */
+  listDiverged(): string[] {
+    return this.#managers.filter(({ id }) => this.hasDiverged(id)).map(({ name }) => name);
+  }
+
+  /** The revision of the newest digests that could be compared. */
+  get comparedRevision(): number {
+    return this.#compared.revision;
   }
 
   /** Stops hashing. Resolves when all snapshots are closed. */

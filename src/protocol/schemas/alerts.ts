@@ -1,9 +1,9 @@
 import { Type } from 'typebox';
-import { ALERT_LEVELS, type AlertCode } from '../../model/alert.js';
+import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.js';
 import { Nullable } from './common.js';
 
 export const AlertSchema = Type.Object({
-  code: Type.Unsafe<AlertCode>(Type.Enum(Object.keys(ALERT_LEVELS))),
+  code: Type.Unsafe<AlertCode>(Type.Enum(Object.keys(ALERT_KINDS))),
   subject: Nullable(
     Type.String({ description: 'What is affected. With `code`, it identifies the alert' }),
   ),

@@ -77,6 +77,9 @@ export class DigestChecker {
         );
     }
     if (verifier.divergence !== null || verifier.hasMismatch)
-      fail('replicas agree', `${endpoint} reports: ${JSON.stringify(verifier.alerts())}`);
+      fail(
+        'replicas agree',
+        `${endpoint} reports: ${JSON.stringify({ diverged: verifier.listDiverged(), hasMismatch: verifier.hasMismatch })}`,
+      );
   }
 }

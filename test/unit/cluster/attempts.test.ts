@@ -1,7 +1,7 @@
 /** What each end of an attempt costs its task. */
 
-import { listTrouble } from '../../../src/cluster/queries/trouble.js';
 import { toAssignment } from '../../../src/cluster/queries/views.js';
+import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';

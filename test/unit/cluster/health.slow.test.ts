@@ -1,10 +1,11 @@
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
-import { findDegradedNodes, listTrouble } from '../../../src/cluster/queries/trouble.js';
+import { findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { FAILURE_RATE_BYTES } from '../../../src/cluster/state/sizes.js';
 import { checkNodeSpace, getNodeLimit } from '../../../src/cluster/state/usage.js';
+import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { handlerOf, type Task } from '../../../src/model/model.js';

@@ -1,4 +1,4 @@
-import { listTrouble } from '../../../src/cluster/queries/trouble.js';
+import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import { FIRST_VERSION } from '../../../src/model/versions.js';

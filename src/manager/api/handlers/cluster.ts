@@ -1,10 +1,10 @@
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
-import type { ClusterState, TaskCounts } from '../../../cluster/state/state.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import { inScope, type Scope } from '../../../model/scope.js';
+import type { Scope } from '../../../model/scope.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
@@ -16,10 +16,11 @@ import type { Verification } from '../../../protocol/schemas/managers.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
+import { listPauses } from '../../summaries/pauses.js';
+import { countTasks } from '../../summaries/tasks.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { listPauses } from './pauses.js';
 import { getClusterRef, requireLeadership } from './reads.js';
 
 export function clusterHandlers(options: HandlersOptions) {
@@ -181,16 +182,4 @@ export function clusterView(
     version,
     clusterVersion: versionView(state),
   };
-}
-
-function countTasks({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
-  if (scope === undefined) return { ...counts };
-  const sum = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
-  const add = (queue: string, part: Partial<TaskCounts>): void => {
-    if (!inScope(scope, queue)) return;
-    for (const state of Object.keys(sum) as (keyof TaskCounts)[]) sum[state] += part[state] ?? 0;
-  };
-  for (const [name, queue] of queues.byName) add(name, queue.counts);
-  for (const [name, outcomes] of finished.byQueue) add(name, outcomes);
-  return sum;
 }

@@ -17,7 +17,7 @@ import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
 import { nodeHandlers } from './nodes.js';
 import type { HandlersOptions } from './options.js';
-import { overviewHandlers } from './overview/overview.js';
+import { overviewHandlers } from './overview.js';
 import { pauseHandlers } from './pauses.js';
 import { prometheusHandlers } from './prometheus.js';
 import { purgeHandlers } from './purge.js';

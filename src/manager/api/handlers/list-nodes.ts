@@ -8,7 +8,7 @@ import {
   toCondition,
 } from '../../../model/node-order.js';
 import { invalidCursor } from './cursors.js';
-import { utilizationPercent } from './overview/overview.js';
+import { utilizationPercent } from './overview.js';
 
 /** The place of a node in a list: by the value that the list is sorted by, then by id. */
 interface Position {

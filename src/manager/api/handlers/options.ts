@@ -1,17 +1,12 @@
-import type { Alert } from '../../../model/alert.js';
 import type { Transport } from '../../../protocol/transport.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { Random } from '../../../shared/random.js';
-import type { BackupSchedule } from '../../backup/schedule.js';
+import type { AlertSources } from '../../alerts/sources.js';
 import type { Keyring } from '../../keys/keyring.js';
-import type { Replica } from '../../replica/replica.js';
-import type { ManagerConfig } from '../../shared/config.js';
 import type { WorkerRequests } from '../workers/requests.js';
 
-export interface HandlersOptions {
-  readonly replica: Replica;
-  readonly config: ManagerConfig;
+export interface HandlersOptions extends AlertSources {
   /** For calls to other managers. */
   readonly call: Transport;
   /** For requests to workers. */
@@ -22,10 +17,6 @@ export interface HandlersOptions {
   readonly version: string;
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
-  /** Missing or null if this manager makes no backups by itself. */
-  readonly backups?: BackupSchedule | null;
-  /** Missing if there was no such alert when this manager started. */
-  readonly lastWriteAlert?: () => Alert | null;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
   readonly retire?: (code: 'staleTimeline', text: string) => void;
 }

@@ -1,24 +1,10 @@
-import { ALL_SERVICES, ALL_TASKS } from '../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
-import { toWallTime } from '../../../model/dates.js';
 import { taskId } from '../../../model/ids.js';
-import { inScope, type Scope } from '../../../model/scope.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
+import { listPauses } from '../../summaries/pauses.js';
 import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-
-export const listPauses = (
-  { paused, clockSegments }: ClusterState,
-  scope: Scope,
-): PausesResponse['paused'] =>
-  [...paused]
-    .filter(([name]) => name === ALL_TASKS || (name !== ALL_SERVICES && inScope(scope, name)))
-    .map(([name, sinceMs]) => ({
-      queue: name === ALL_TASKS ? null : name,
-      pausedAt: toWallTime(clockSegments, sinceMs),
-    }));
 
 export function pauseHandlers({ replica }: HandlersOptions) {
   const change =

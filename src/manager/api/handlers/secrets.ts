@@ -12,12 +12,12 @@ import {
 import { getVersion } from '../../../model/service.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { SecretView } from '../../../protocol/schemas/secrets.js';
+import { findBackupWarning } from '../../alerts/backups.js';
 import { measureJson, requireSize } from '../../shared/json-size.js';
 import { implement } from '../api.js';
 import { requireSecrets, secretNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { findBackupWarning } from './overview/secret-alerts.js';
 import { untilConsistent } from './reads.js';
 
 const MAX_REQUEST_BYTES = 1 << 20;

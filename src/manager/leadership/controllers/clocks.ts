@@ -1,25 +1,16 @@
-import { createAlert } from '../../../model/alert.js';
 import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Keeps the date at the median of the managers' clocks, and reports skewed clocks. */
+export const describeSkew = (name: string, skewMs: number): string =>
+  `The clock of manager ${name} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} the clocks of the other managers: synchronize it with NTP.`;
+
+/** Keeps the date at the median of the managers' clocks, and logs skewed clocks. */
 export function dateController({ host, time }: ControllerContext): Controller {
   let skewedClocks: readonly SkewedClock[] = [];
-  const describe = ({ server, skewMs }: SkewedClock): string =>
-    `The clock of manager ${host.nameOf(server)} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} the clocks of the other managers: synchronize it with NTP.`;
   return {
     intervalMs: 1000,
-    alerts() {
-      const apartMs = host.machines.clocks.findDisagreementMs(host.voters(), host.clock.nowMs());
-      if (apartMs === null)
-        return skewedClocks.map((clock) =>
-          createAlert('clockSkewed', host.nameOf(clock.server), describe(clock)),
-        );
-      const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: synchronize the clocks with NTP.`;
-      return [createAlert('clockSkewed', null, text)];
-    },
     *reconcile({ clockSegments }, now) {
       const voters = host.voters();
       const date = host.machines.clocks.date(voters, now.monotonic);
@@ -28,7 +19,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
       skewedClocks = host.machines.clocks.findSkewed(voters, now.monotonic);
       for (const skewed of skewedClocks) {
         if (!before.has(skewed.server))
-          host.logger.log('warn', describe(skewed), {
+          host.logger.log('warn', describeSkew(host.nameOf(skewed.server), skewed.skewMs), {
             manager: host.nameOf(skewed.server),
             skewMs: Math.round(skewed.skewMs),
           });

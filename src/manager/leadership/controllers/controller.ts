@@ -3,7 +3,6 @@ import type { Storage } from '../../../../storage/storage.js';
 import type { VersionReport } from '../../../cluster/commands/versions.js';
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { TextReader } from '../../../cluster/state/texts.js';
-import type { Alert } from '../../../model/alert.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { NodeUsage } from '../../../model/node-usage.js';
@@ -47,8 +46,6 @@ export interface Controller {
   onEvent?(event: ClusterEvent, nowMs: MonotonicTime): void;
   /** Called after the event loop was blocked for `ms`. */
   onStall?(ms: number, nowMs: MonotonicTime): void;
-  /** The current problems that need a person. */
-  alerts?(): readonly Alert[];
 }
 
 export interface Now {

@@ -1,4 +1,3 @@
-import { createAlert } from '../../../model/alert.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Expires leases, after pending heartbeats were read: a busy leader must not blame its nodes. */
@@ -10,10 +9,6 @@ export function leaseController(context: ControllerContext): Controller {
     maxInFlight: Number.POSITIVE_INFINITY,
     idleMs: (_, now) => liveness.untilSilentMs(now.monotonic),
     onStall: (ms, nowMs) => liveness.onStall(ms, nowMs),
-    alerts() {
-      const text = liveness.warning();
-      return text === null ? [] : [createAlert('nodesSilent', null, text)];
-    },
     *reconcile(_, now) {
       // The heartbeats of workers that use HTTP may still be in the work queue.
       for (const { nodeId, session } of liveness.due(now.monotonic - host.workerDelayMs())) {

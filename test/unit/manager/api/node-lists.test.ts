@@ -1,11 +1,11 @@
 /** What operators learn about nodes and schedules: failures, lists, and alerts that link to them. */
 
-import { listTrouble } from '../../../../src/cluster/queries/trouble.js';
+import { computeScheduleAlerts } from '../../../../src/manager/alerts/schedules.js';
+import { listTrouble } from '../../../../src/manager/alerts/trouble.js';
 import {
   formatNodePosition,
   selectNodes,
 } from '../../../../src/manager/api/handlers/list-nodes.js';
-import { computeScheduleAlerts } from '../../../../src/manager/api/handlers/overview/schedule-alerts.js';
 import { NodeFailures } from '../../../../src/manager/leadership/node-failures.js';
 import { nodeId, type TaskId } from '../../../../src/model/ids.js';
 import { NODE_ORDERS } from '../../../../src/model/node-order.js';

@@ -21,10 +21,7 @@ t.test('a queue without a worker does not stop the schedule of another', async (
   await c.elapse(10_000);
   t.equal(countRuns() - before, 10);
   t.match(
-    c.sim.leader.replica.leadership
-      ?.alerts()
-      .map(({ text }) => text)
-      .join(),
+    (await c.call('getAlerts', {})).alerts.map(({ text }) => text).join(),
     /Queue orphan holds over half of the limit, so new tasks for this queue are rejected/,
   );
 });

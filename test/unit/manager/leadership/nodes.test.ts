@@ -1,5 +1,6 @@
 /** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
 
+import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.js';
 import { taskId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';
@@ -329,7 +330,9 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
     await heartbeat();
   }
   t.equal(leader.replica.state.nodes.get('old' as never)?.state, 'lost');
-  const braking = (): boolean => (leader.replica.leadership?.alerts().length ?? 0) > 0;
+  const braking = (): boolean =>
+    leader.replica.leadership !== null &&
+    computeSilentNodeAlerts(leader.replica.leadership).length > 0;
   await sim.until(braking, 'the others fall silent', 7000);
   t.ok(has());
   // Meanwhile its retention expires, and the leader sweeps the nodes.

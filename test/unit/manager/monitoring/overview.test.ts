@@ -1,10 +1,12 @@
 /** The parts of the overview. queue-figures.test.ts has the whole list of alerts in a cluster. */
 import { readFileSync } from 'node:fs';
-import { computeFailureAlerts } from '../../../../src/manager/api/handlers/overview/alerts.js';
-import { utilizationPercent } from '../../../../src/manager/api/handlers/overview/overview.js';
-import { computeServiceAlerts } from '../../../../src/manager/api/handlers/overview/service-alerts.js';
-import { computeUnschedulableAlerts } from '../../../../src/manager/api/handlers/overview/unschedulable-alerts.js';
-import { ALERT_LEVELS } from '../../../../src/model/alert.js';
+import { computeServiceAlerts } from '../../../../src/manager/alerts/services.js';
+import {
+  computeFailureAlerts,
+  computeUnschedulableAlerts,
+} from '../../../../src/manager/alerts/tasks.js';
+import { utilizationPercent } from '../../../../src/manager/api/handlers/overview.js';
+import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
 import t from '../../../exact-tap.js';
 import { plan } from '../../../support/plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';
@@ -13,7 +15,7 @@ t.test('the documentation lists every code of an alert with its level', async (t
   const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(/^\| `(\w+)` \| (\w+)/gm);
   t.same(
     [...rows].map(([, code, level]) => [code, level]),
-    Object.entries(ALERT_LEVELS),
+    Object.entries(ALERT_KINDS).map(([code, { level }]) => [code, level]),
   );
 });
 

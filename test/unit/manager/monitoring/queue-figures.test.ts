@@ -1,6 +1,6 @@
 /** What the leader says about queues: what holds them back, their activity, and their alerts. */
 
-import { computeWorkflowAlerts } from '../../../../src/manager/api/handlers/overview/workflow-alerts.js';
+import { computeWorkflowAlerts } from '../../../../src/manager/alerts/workflows.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { QueueOptions } from '../../../../src/protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';

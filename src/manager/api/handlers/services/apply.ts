@@ -45,6 +45,7 @@ import { decodeToJson, findHolders, isBytes } from '../../../../shared/payload.j
 import type { Replica } from '../../../replica/replica.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
+import { diffPins } from '../../../summaries/secret-notes.js';
 import { type Caller, outOfScope, permissionDenied } from '../../access/roles.js';
 import type { HandlersOptions } from '../options.js';
 import { requireSuccess, withCaller } from '../outcomes.js';
@@ -65,7 +66,6 @@ import { planRegistries } from './registries.js';
 import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { withRouteWarnings } from './routes.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
-import { diffPins } from './secret-notes.js';
 import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
 import { createWriterCheck } from './writers.js';
 

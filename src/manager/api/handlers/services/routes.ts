@@ -14,10 +14,10 @@ import type { Service } from '../../../../model/service.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
+import { findProxyProblem } from '../../../alerts/proxy.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { formatTooEarly } from '../errors.js';
-import { findProxyProblem } from '../overview/proxy-alerts.js';
 
 type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];

@@ -1,22 +1,16 @@
 import {
-  countDesired,
   getRestartTime,
-  isAvailable,
   type ObservedInstance,
   observeAll,
   selectListed,
 } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
-import { toWallTime } from '../../../../model/dates.js';
-import { summarizeError } from '../../../../model/error-text.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import {
   getVersion,
   type Instance,
-  type InstanceFailure,
   type InstanceStatus,
   isReachable,
-  isRollingOut,
   type Service,
   type ServiceVersion,
 } from '../../../../model/service.js';
@@ -26,21 +20,14 @@ import type {
   ServiceSummary,
   ServiceView,
 } from '../../../../protocol/schemas/services.js';
-import { findObstacle } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
+import { diffPins, listSecretWarnings } from '../../../summaries/secret-notes.js';
+import { failureView, getServiceStatus, toDate } from '../../../summaries/services.js';
 import type { Caller } from '../../access/roles.js';
 import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
 import { describeDependencies } from './notes.js';
 import { listRouteWarnings } from './routes.js';
-import {
-  describeSecretFailure,
-  diffPins,
-  listRotatedSecrets,
-  listSecretWarnings,
-} from './secret-notes.js';
-
-const toDate = ({ state }: Replica, at: number): number => toWallTime(state.clockSegments, at);
 
 /** Oldest first, in the same order on every manager. */
 export const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>
@@ -54,58 +41,21 @@ export function toSummary(
   scope?: Caller['queues'],
   all = observeAll(replica.state, service.id),
 ): ServiceSummary {
-  const { id, queue, version, rollout, beforeRolloutTaskId, failureCount, revision } = service;
-  const healthy = all.filter(({ state }) => state === 'healthy');
-  const nowMs = replica.clusterMs();
-  const unproven = healthy.filter((each) => !isAvailable(service, each, nowMs));
-  const counts = {
-    desired: countDesired(replica.state, service),
-    healthy: healthy.length,
-    available: healthy.length - unproven.length,
-    updated: healthy.filter(({ instance }) => instance.version === version).length,
-    total: all.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
-  };
-  // An instance in a crash loop can be healthy for a moment.
-  const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
-  const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
-  const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
-  const { hold, template } = getVersion(service);
-  const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
-  const isUpdating = isRollingOut(service) && hasWork;
-  // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
-  const isIdle = service.replicas === 0 && !hasWork;
-  const settled = isDegraded ? 'degraded' : 'ready';
-  const failure = rollout.failure && failureView(replica, rollout.failure);
-  const secrets = listRotatedSecrets(service);
+  const { queue, beforeRolloutTaskId, failureCount, revision } = service;
+  const { template } = getVersion(service);
   const warnings = [
     ...listRouteWarnings(replica.state, service, scope),
     ...listImageVolumeWarnings(service, template),
     ...describeDependencies(replica, service, all),
     ...listSecretWarnings(replica.state, service),
   ];
-  const awaitsPreflight = service.preflights?.some(
-    (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
-  );
+  const { id, ...status } = getServiceStatus(replica, service, scope, all);
   return {
     id,
     ...(service.application && { application: service.application }),
     queue,
     mode: service.replicas === null ? 'global' : 'replicated',
-    state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,
-    version,
-    counts,
-    blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
-    rollout: {
-      state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
-      failures: rollout.failures,
-      startedAt: toDate(replica, rollout.startedAt),
-      failure: failure && {
-        ...failure,
-        reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
-      },
-      ...(secrets.length > 0 && { secrets }),
-    },
-    ...(((hold && isUpdating) || awaitsPreflight) && { held: true }),
+    ...status,
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
     ...(warnings.length > 0 && { warnings }),
     failureCount,
@@ -190,13 +140,3 @@ export const listEndpoints = (replica: Replica, serviceId: string): ServiceEndpo
     for (const name of listLoopbackPorts(replica, instance)) delete ports[name];
     return { id, version, nodeId: nodeId as string, host, ports };
   });
-
-/** `reason` is used in sentences. The stack stays with the instance's task. */
-const failureView = <T extends Pick<InstanceFailure, 'at' | 'reason'>>(
-  replica: Replica,
-  failure: T,
-) => ({
-  ...failure,
-  at: toDate(replica, failure.at),
-  reason: summarizeError(failure.reason),
-});

@@ -1,11 +1,12 @@
-import { canEverRun, findKeptVolume } from '../../../../cluster/queries/volumes.js';
-import { isPaused } from '../../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { firstWaiting } from '../../../../cluster/state/walk.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import { isJob } from '../../../../model/kind.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import { explain } from '../../../../scheduler/explain/explain.js';
+import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
+import { isPaused } from '../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { firstWaiting } from '../../cluster/state/walk.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { isJob } from '../../model/kind.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { Throughput } from '../../protocol/schemas/overview.js';
+import { explain } from '../../scheduler/explain/explain.js';
 
 /** PERF: each kind of task is compared with every node. */
 const MAX_CLASSES = 100;
@@ -48,4 +49,20 @@ export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): 
   const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} cannot run on any node.`;
   const about = 'tasks?state=pending&pendingReason=noSuchNode';
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
+}
+
+export function computeNoNodeAlerts(pending: number): Alert[] {
+  if (pending === 0) return [];
+  const tasks = pending === 1 ? 'A task is' : `${pending} tasks are`;
+  return [
+    createAlert('noNodeReady', null, `${tasks} pending, and no node is ready: start a worker.`),
+  ];
+}
+
+export function computeFailureAlerts(lastHour: Throughput): Alert[] {
+  const failed = lastHour.failed.reduce((sum, count) => sum + count, 0);
+  if (failed === 0) return [];
+  const orMore = lastHour.completeSince > lastHour.startAt ? ' or more' : '';
+  const text = `${failed === 1 ? 'A task' : `${failed} tasks`}${orMore} failed in the last hour.`;
+  return [createAlert('tasksFailed', null, text, 'failures?since=1h')];
 }

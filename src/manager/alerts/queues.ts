@@ -1,12 +1,13 @@
-import { findMostHeldGroup } from '../../../../cluster/queries/groups.js';
-import { type Alert, type AlertCode, createAlert } from '../../../../model/alert.js';
-import { formatDuration } from '../../../../model/durations.js';
-import { isFull } from '../../../../model/queue.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import type { Overview, QueueSummary } from '../../../../protocol/schemas/overview.js';
-import type { QueueView } from '../../../../protocol/schemas/queues.js';
-import { formatHalts } from '../../../leadership/queues/bottleneck.js';
-import type { Replica } from '../../../replica/replica.js';
+import { findMostHeldGroup } from '../../cluster/queries/groups.js';
+import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import { isFull } from '../../model/queue.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { QueueSummary } from '../../protocol/schemas/overview.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
+import { formatHalts } from '../leadership/queues/bottleneck.js';
+import type { Replica } from '../replica/replica.js';
+import { listPauses } from '../summaries/pauses.js';
 
 const MAX_NAMED_QUEUES = 3;
 
@@ -16,11 +17,15 @@ const count = (value: number, one: string, many: string): string =>
   `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
 
 /** The queues in which nearly all attempts fail. A few are named, and the rest counted. */
-export function computeFailingQueueAlerts(replica: Replica, scope: Scope): Alert[] {
+export function computeFailingQueueAlerts(
+  replica: Replica,
+  scope: Scope,
+  maxNamed = MAX_NAMED_QUEUES,
+): Alert[] {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
   const failing = recorder.listFailing(state, nowMs).filter(({ name }) => inScope(scope, name));
-  const alerts = failing.slice(0, MAX_NAMED_QUEUES).map(({ name, since }) => {
+  const alerts = failing.slice(0, maxNamed).map(({ name, since }) => {
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const waiting =
       retrying === 0 ? '' : `, and ${count(retrying, 'task is', 'tasks are')} waiting for a retry`;
@@ -39,19 +44,17 @@ export function computeFailingQueueAlerts(replica: Replica, scope: Scope): Alert
 export function computeQueueAlerts(
   replica: Replica,
   { listed, late }: QueueSummary,
-  pauses: Overview['cluster']['paused'],
+  scope: Scope,
+  maxNamed = MAX_NAMED_QUEUES,
 ): Alert[] {
   const alerts = listed
-    .slice(0, Math.min(late, MAX_NAMED_QUEUES))
+    .slice(0, Math.min(late, maxNamed))
     .map((queue) => describeLate(replica, queue));
-  if (late > MAX_NAMED_QUEUES)
+  if (late > maxNamed)
     alerts.push(
-      warn(
-        'queueLate',
-        `${count(late - MAX_NAMED_QUEUES, 'more queue is', 'more queues are')} late.`,
-      ),
+      warn('queueLate', `${count(late - maxNamed, 'more queue is', 'more queues are')} late.`),
     );
-  for (const { name, counts } of listed.filter(isFull).slice(0, MAX_NAMED_QUEUES)) {
+  for (const { name, counts } of listed.filter(isFull).slice(0, maxNamed)) {
     const tasks = count(counts.pending, 'pending task', 'pending tasks');
     alerts.push(
       warn('queueFull', `Queue ${name} is full with ${tasks}, so new tasks are rejected.`, name),
@@ -66,6 +69,7 @@ export function computeQueueAlerts(
           name,
         ),
       );
+  const pauses = listPauses(replica.state, scope);
   const paused = pauses.flatMap(({ queue }) => queue ?? []);
   if (paused.length < pauses.length)
     alerts.unshift(
@@ -74,14 +78,14 @@ export function computeQueueAlerts(
         'The whole cluster is paused: no task will start until you run quorate resume.',
       ),
     );
-  for (const name of paused.slice(0, MAX_NAMED_QUEUES)) {
+  for (const name of paused.slice(0, maxNamed)) {
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
     const waiting =
       backlog === 0 ? '' : `, and ${count(backlog, 'task is waiting', 'tasks are waiting')}`;
     alerts.push(warn('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
-  const more = paused.length - MAX_NAMED_QUEUES;
+  const more = paused.length - maxNamed;
   if (more > 0)
     alerts.push(warn('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`));
   return alerts;

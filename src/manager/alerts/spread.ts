@@ -1,9 +1,9 @@
-import { findEligibleNodes, observeAll } from '../../../../cluster/queries/services.js';
-import { getLabel } from '../../../../cluster/state/fit.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import { getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
-import type { ServiceSummary } from '../../../../protocol/schemas/services.js';
+import { findEligibleNodes, observeAll } from '../../cluster/queries/services.js';
+import { getLabel } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
+import type { ServiceStatus } from '../summaries/services.js';
 
 const MAX_ALERTS = 5;
 
@@ -13,13 +13,14 @@ const MAX_ALERTS = 5;
  */
 export function computeSpreadAlerts(
   state: ClusterState,
-  summaries: readonly ServiceSummary[],
+  summaries: readonly ServiceStatus[],
+  maxNamed = MAX_ALERTS,
 ): Alert[] {
   return summaries
     .filter(({ state: phase, counts }) => phase === 'ready' && counts.total === counts.desired)
     .sort((a, b) => (a.id < b.id ? -1 : 1))
     .flatMap(({ id }) => findSpreadAlert(state, state.services.byId.get(id) as Service) ?? [])
-    .slice(0, MAX_ALERTS);
+    .slice(0, maxNamed);
 }
 
 function findSpreadAlert(state: ClusterState, service: Service): Alert | null {

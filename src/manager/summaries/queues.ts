@@ -1,17 +1,17 @@
-import { collectQueueNames, queueView } from '../../../../cluster/queries/queues.js';
-import type { QueueEntry } from '../../../../cluster/state/entries.js';
-import { Heap } from '../../../../cluster/state/heap.js';
-import { isPaused } from '../../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { isFailing, isFull } from '../../../../model/queue.js';
-import { burstOf, isQuota } from '../../../../model/rate.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import type { ClusterTime } from '../../../../model/time.js';
-import type { QueueSummary } from '../../../../protocol/schemas/overview.js';
-import type { QueueActivityView, QueueView } from '../../../../protocol/schemas/queues.js';
-import { scanNodes } from '../../../../scheduler/explain/pending-reason.js';
-import { findBottleneck } from '../../../leadership/queues/bottleneck.js';
-import type { Replica } from '../../../replica/replica.js';
+import { collectQueueNames, queueView } from '../../cluster/queries/queues.js';
+import type { QueueEntry } from '../../cluster/state/entries.js';
+import { Heap } from '../../cluster/state/heap.js';
+import { isPaused } from '../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { isFailing, isFull } from '../../model/queue.js';
+import { burstOf, isQuota } from '../../model/rate.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { QueueSummary } from '../../protocol/schemas/overview.js';
+import type { QueueActivityView, QueueView } from '../../protocol/schemas/queues.js';
+import { scanNodes } from '../../scheduler/explain/pending-reason.js';
+import { findBottleneck } from '../leadership/queues/bottleneck.js';
+import type { Replica } from '../replica/replica.js';
 
 const MAX_LISTED_QUEUES = 10;
 /** A queue is late if a due task has waited this long, or its rate limit will make one do so. */

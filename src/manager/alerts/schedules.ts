@@ -1,14 +1,18 @@
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import type { Schedule } from '../../../../model/schedule.js';
-import { canSee, type Scope } from '../../../../model/scope.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import type { Schedule } from '../../model/schedule.js';
+import { canSee, type Scope } from '../../model/scope.js';
 
 const MAX_NAMED_SCHEDULES = 3;
 
 /** The failing schedules: by name if they are few, and otherwise their number. */
-export function computeScheduleAlerts({ schedules }: ClusterState, scope: Scope): Alert[] {
+export function computeScheduleAlerts(
+  { schedules }: ClusterState,
+  scope: Scope,
+  maxNamed = MAX_NAMED_SCHEDULES,
+): Alert[] {
   const failing = [...schedules.failing].filter(({ task }) => canSee(scope, task));
-  if (failing.length > MAX_NAMED_SCHEDULES) {
+  if (failing.length > maxNamed) {
     const text = `${failing.length.toLocaleString('en')} schedules are failing.`;
     return [createAlert('scheduleFailing', null, text, 'schedules?failing=true')];
   }

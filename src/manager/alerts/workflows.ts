@@ -1,14 +1,10 @@
-import { type RecordLookup, readPack } from '../../../../cluster/state/finished.js';
-import {
-  getSlot,
-  type PackSummary,
-  type SlotGroup,
-} from '../../../../cluster/state/pack-header.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import { formatDuration } from '../../../../model/durations.js';
-import { canSee, inScope, type Scope } from '../../../../model/scope.js';
-import type { ClusterTime } from '../../../../model/time.js';
+import { type RecordLookup, readPack } from '../../cluster/state/finished.js';
+import { getSlot, type PackSummary, type SlotGroup } from '../../cluster/state/pack-header.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;

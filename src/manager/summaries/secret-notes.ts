@@ -1,15 +1,15 @@
 /* What the diffs and views of a service say about its secrets: names and version numbers. */
-import { listOutdatedSecrets } from '../../../../cluster/queries/secrets.js';
-import { isSame } from '../../../../cluster/queries/services.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
+import { listOutdatedSecrets } from '../../cluster/queries/secrets.js';
+import { isSame } from '../../cluster/queries/services.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import {
   isSecretId,
   listChangedPins,
   type SecretPins,
   toSecretArguments,
   toSecretName,
-} from '../../../../model/secret.js';
-import { getVersion, type Service } from '../../../../model/service.js';
+} from '../../model/secret.js';
+import { getVersion, type Service } from '../../model/service.js';
 
 const formatNames = (ids: readonly string[]): string => ids.map(toSecretName).join(', ');
 

@@ -1,21 +1,29 @@
-import { type Alert, type AlertCode, compareAlerts, createAlert } from '../../../../model/alert.js';
-import type { ServiceSummary } from '../../../../protocol/schemas/services.js';
+import { type Alert, type AlertCode, compareAlerts, createAlert } from '../../model/alert.js';
+import { taskId } from '../../model/ids.js';
+import { queueOf } from '../../model/queue.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { Replica } from '../replica/replica.js';
+import type { ServiceStatus } from '../summaries/services.js';
 
 const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;
 
 /** At most one alert for each service, worst first. `at` is the date. */
-export function computeServiceAlerts(services: readonly ServiceSummary[], at: number): Alert[] {
+export function computeServiceAlerts(
+  services: readonly ServiceStatus[],
+  at: number,
+  maxNamed = MAX_NAMED_SERVICES,
+): Alert[] {
   const all = services
     .flatMap((service) => findServiceAlert(service, at) ?? [])
     .sort((a, b) => compareAlerts(a, b) || a.text.localeCompare(b.text));
-  const more = all.splice(MAX_NAMED_SERVICES);
+  const more = all.splice(maxNamed);
   if (more[0] === undefined) return all;
   const text = `${more.length} more ${more.length === 1 ? 'service needs' : 'services need'} attention: see quorate services.`;
   return [...all, { ...more[0], subject: null, text, about: 'services' }];
 }
 
-function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
+function findServiceAlert(service: ServiceStatus, at: number): Alert | null {
   const { id, state, counts, blocked, rollout } = service;
   if (state === 'removing' || service.held) return null;
   const create = (code: AlertCode, detail: string): Alert => {
@@ -37,4 +45,23 @@ function findServiceAlert(service: ServiceSummary, at: number): Alert | null {
   const isRecovering = counts.desired > 0 && counts.healthy >= counts.desired;
   const why = isRecovering ? ', but an instance was restarted just now' : '';
   return create('serviceDegraded', `${why}: see quorate services ${id}.`);
+}
+
+/** Warns of services with an instance that the kernel may soon kill for its memory. */
+export function computeMemoryAlerts(
+  { state, leadership }: Replica,
+  scope: Scope,
+  maxNamed = MAX_NAMED_SERVICES,
+): Alert[] {
+  const byService = new Map<string, Alert>();
+  for (const id of leadership?.taskUsage.listNearLimit() ?? []) {
+    const task = state.tasks.get(taskId(id));
+    const used = task && leadership?.taskUsage.get(task)?.used;
+    if (!task || !used || !inScope(scope, queueOf(task))) continue;
+    const service = task.options.serviceId as string;
+    const text = `Instance ${id} uses ${used.memoryMiB} of its ${task.options.resources.memoryMiB} MiB of memory, and will be killed if it needs more. Look for a leak, or raise the limit: see quorate services ${service}.`;
+    byService.set(service, createAlert('serviceMemoryHigh', service, text, `services/${service}`));
+    if (byService.size === maxNamed) break;
+  }
+  return [...byService.values()];
 }

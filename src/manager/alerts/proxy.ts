@@ -1,7 +1,7 @@
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import type { Replica } from '../../../replica/replica.js';
-import { MAX_PROXY_SILENCE_MS } from '../../../shared/proxy-polls.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { Replica } from '../replica/replica.js';
+import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.js';
 
 /**
  * For how long no proxy has fetched its routes from any manager. Returns null on a follower, and in a

@@ -1,20 +1,20 @@
-import { countPrefetched } from '../../../../cluster/queries/prefetch.js';
-import { countDevices } from '../../../../cluster/state/fit.js';
-import { isDegraded } from '../../../../cluster/state/health.js';
-import { isPaused } from '../../../../cluster/state/queues/paused.js';
-import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { isWithin, type Scope } from '../../../../model/scope.js';
-import { parsePortKind } from '../../../../model/service.js';
-import type { Overview } from '../../../../protocol/schemas/overview.js';
-import { NO_INPUT } from '../../../shared/calls.js';
-import { type ApiHandlers, implement } from '../../api.js';
-import { clusterView } from '../cluster.js';
-import { managerHandlers } from '../managers.js';
-import type { HandlersOptions } from '../options.js';
-import { untilConsistent } from '../reads.js';
-import { computeAlerts } from './alerts.js';
-import { summarizeQueues } from './queue-summary.js';
+import { countPrefetched } from '../../../cluster/queries/prefetch.js';
+import { countDevices } from '../../../cluster/state/fit.js';
+import { isDegraded } from '../../../cluster/state/health.js';
+import { isPaused } from '../../../cluster/state/queues/paused.js';
+import { getQueueSettings } from '../../../cluster/state/queues/queue-table.js';
+import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
+import { isWithin, type Scope } from '../../../model/scope.js';
+import { parsePortKind } from '../../../model/service.js';
+import type { Overview } from '../../../protocol/schemas/overview.js';
+import { computeAlerts } from '../../alerts/alerts.js';
+import { NO_INPUT } from '../../shared/calls.js';
+import { summarizeQueues } from '../../summaries/queues.js';
+import { type ApiHandlers, implement } from '../api.js';
+import { clusterView } from './cluster.js';
+import { managerHandlers } from './managers.js';
+import type { HandlersOptions } from './options.js';
+import { untilConsistent } from './reads.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const CACHE_TTL_MS = 500;
@@ -35,7 +35,7 @@ export function overviewHandlers(options: HandlersOptions) {
 
   return implement({
     getAlerts: async (_input, { caller }) => ({
-      alerts: summarize(options, caller?.queues).alerts,
+      alerts: computeAlerts(options, { scope: caller?.queues }),
     }),
 
     getOverview: async ({ query }, context) => {
@@ -56,7 +56,6 @@ export function overviewHandlers(options: HandlersOptions) {
   });
 }
 
-/** The alerts, and the parts of the overview from which they follow. */
 function summarize(options: HandlersOptions, scope: Scope) {
   const { replica } = options;
   const { state, recorder } = replica;
@@ -66,7 +65,7 @@ function summarize(options: HandlersOptions, scope: Scope) {
     finished: recorder.readThroughput(state, scope, '1h', replica.clusterMs()),
     queues: summarizeQueues(replica, scope),
   };
-  return { ...summary, alerts: computeAlerts(options, scope, summary) };
+  return { ...summary, alerts: computeAlerts(options, { scope, queues: summary.queues }) };
 }
 
 /** A caller that has paused or configured a queue sees that at once. */

@@ -1,8 +1,8 @@
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../../../model/alert.js';
-import { describeUnkeptPath, listUnkeptPaths } from '../../../../model/image-volumes.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import { getVersion } from '../../../../model/service.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { describeUnkeptPath, listUnkeptPaths } from '../../model/image-volumes.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import { getVersion } from '../../model/service.js';
 
 const MAX_ALERTS = 5;
 const RECENT_MS = 3_600_000;
@@ -15,6 +15,7 @@ export function computeImageVolumeAlerts(
   state: ClusterState,
   scope: Scope,
   nowMs: number,
+  maxNamed = MAX_ALERTS,
 ): Alert[] {
   return [...state.services.byId.values()]
     .filter(({ queue, replicas }) => inScope(scope, queue) && replicas !== 0)
@@ -27,5 +28,5 @@ export function computeImageVolumeAlerts(
       const text = `Service ${id}: ${describeUnkeptPath(path)}.`;
       return createAlert('imageVolumeNotKept', id, text, `services/${id}`);
     })
-    .slice(0, MAX_ALERTS);
+    .slice(0, maxNamed);
 }

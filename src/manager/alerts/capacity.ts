@@ -1,0 +1,96 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import {
+  isLargeQueue,
+  mustLeaveSpace,
+  payloadStorageBytes,
+  stateBytes,
+} from '../../cluster/state/usage.js';
+import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
+import { getStateLimit } from '../../model/settings.js';
+import type { Leadership } from '../leadership/leadership.js';
+import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.js';
+import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.js';
+
+const WARNING_SHARE = 0.8;
+/** A large disk is reported below this share of free space, long before its level changes. */
+const MIN_FREE_SHARE = 0.1;
+
+const isLow = (space: DiskSpace): boolean =>
+  getDiskLevel(space) !== 'ample' || space.freeBytes < space.sizeBytes * MIN_FREE_SHARE;
+
+/** The managers that are running out of disk space. */
+export function computeManagerDiskAlerts({ host, diskLevel }: Leadership): Alert[] {
+  const alerts: Alert[] = [];
+  for (const server of host.voters()) {
+    const name = host.nameOf(server);
+    const status = host.machines.getStatus(server, host.clock.nowMs());
+    if (status?.snapshotTooLarge) {
+      const text = `Manager ${name} cannot catch up, because its disk has no space for a snapshot: delete finished tasks with quorate purge, or give the manager a larger disk.`;
+      alerts.push(createAlert('snapshotTooLarge', name, text));
+    }
+    const space = status?.disk ?? null;
+    if (space === null || !isLow(space)) continue;
+    const text = `The disk of manager ${name} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`;
+    alerts.push(createAlert('diskLow', name, text));
+  }
+  if (isAtLeast(diskLevel, 'short')) {
+    const text = `${isAtLeast(diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d to delete finished tasks, or give the managers larger disks.`;
+    alerts.push(createAlert('disksFull', null, text));
+  }
+  return alerts;
+}
+
+/** Warns before the state, or the inputs and steps on disk, reach their limits. */
+export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
+  const { state } = host;
+  const { maxStateBytes } = state.settings;
+  const ofHeaps = host
+    .heaps()
+    .flatMap(({ name, capacityBytes }) =>
+      capacityBytes !== null && capacityBytes < maxStateBytes
+        ? createAlert('heapTooSmall', name, formatHeapWarning(name, capacityBytes, maxStateBytes))
+        : [],
+    );
+  const ofState = warnIfNearlyFull(
+    'stateNearlyFull',
+    'The state takes',
+    stateBytes(state),
+    getStateLimit(state.settings),
+    () => describeLargeQueue(state),
+  );
+  return [
+    ...(ofState.length === 0 ? [] : [...ofState, ...ofHeaps]),
+    ...warnIfNearlyFull(
+      'payloadStorageNearlyFull',
+      'Inputs and steps on disk take',
+      payloadStorageBytes(state),
+      state.settings.maxPayloadStorageBytes,
+    ),
+  ];
+}
+
+function describeLargeQueue(state: ClusterState): string {
+  const queue = [...state.queueUsage.taskBytes.keys()].find((name) => isLargeQueue(state, name));
+  if (queue === undefined) return '';
+  const rule = mustLeaveSpace(state, queue)
+    ? ', so new tasks for this queue are rejected once the state is 90% full'
+    : '';
+  return ` Queue ${queue} holds over half of the limit${rule}.`;
+}
+
+const warnIfNearlyFull = (
+  code: AlertCode,
+  prefix: string,
+  usedBytes: number,
+  limitBytes: number,
+  describeCause = (): string => '',
+): Alert[] =>
+  usedBytes < WARNING_SHARE * limitBytes
+    ? []
+    : [
+        createAlert(
+          code,
+          null,
+          `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.${describeCause()}`,
+        ),
+      ];

@@ -1,0 +1,88 @@
+import { type Alert, createAlert } from '../../model/alert.js';
+import { describeSkew } from '../leadership/controllers/clocks.js';
+import type { Leadership } from '../leadership/leadership.js';
+import type { Replica } from '../replica/replica.js';
+import { findDifferences } from '../shared/cluster-flags.js';
+import type { AlertSources } from './sources.js';
+
+export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources): Iterable<Alert> {
+  const { leader, commit } = replica.status();
+  if (leader === 0)
+    yield createAlert(
+      'noLeader',
+      null,
+      `Manager ${name} knows no leader. An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot be reached.`,
+    );
+  const { minVoters } = replica.members.book;
+  if (minVoters > 0)
+    yield createAlert(
+      'bootstrapping',
+      null,
+      `The cluster is bootstrapping: it will not accept tasks until ${minVoters} managers have joined as voters.`,
+    );
+  const { repair } = replica;
+  if (repair !== null)
+    yield createAlert(
+      'managerRepairing',
+      name,
+      `Manager ${name} does not vote until the others have restored its log up to entry ${repair.until}. So far the log has been restored up to entry ${commit}. ${repair.damage}`,
+    );
+}
+
+export const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
+  findDifferences(monitor.listFlags()).map(({ flag, text }) =>
+    createAlert('flagsDiffer', flag, text),
+  );
+
+/** The managers that have no connection to this leader, or do not respond on it. */
+export function computeSilentManagerAlerts(replica: Replica): Alert[] {
+  if (!replica.isLeader) return [];
+  const { progress } = replica.status();
+  // A manager and its replacement have the same name.
+  const byName = new Map<string, Alert>();
+  for (const { id, name } of replica.members.managers) {
+    const silentMs = replica.membership.health.silentMs(id);
+    const isInactive = progress.some((each) => each.server === id && !each.recentlyActive);
+    if (silentMs === 0 && !isInactive) continue;
+    const text =
+      silentMs > 0
+        ? `Manager ${name} has been silent for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`
+        : `Manager ${name} does not respond to the leader.`;
+    byName.set(name, createAlert('managerSilent', name, text));
+  }
+  return [...byName.values()];
+}
+
+/** The managers whose copies of the state differ. */
+export function computeDivergenceAlerts({ verifier }: Replica): Alert[] {
+  const alerts = verifier.listDiverged().map((name) => {
+    const text = `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/operations/runbook.md#quoratestatediverged`;
+    return createAlert('stateDiverged', name, text);
+  });
+  if (verifier.hasMismatch) {
+    const text = `The managers' states differed at revision ${verifier.comparedRevision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`;
+    alerts.push(createAlert('stateMismatch', null, text));
+  }
+  return alerts;
+}
+
+export function computeControllerAlerts({ host }: Leadership): Alert[] {
+  const { name, disabledControllers = [] } = host.config;
+  return disabledControllers.map((disabled) => {
+    const text = `The controller ${disabled} is disabled on the leader, ${name}, so its work is not done. Restart the manager without --disable-controller.`;
+    return createAlert('controllerDisabled', disabled, text);
+  });
+}
+
+export function computeClockAlerts({ host }: Leadership): Alert[] {
+  const { clocks } = host.machines;
+  const nowMs = host.clock.nowMs();
+  const apartMs = clocks.findDisagreementMs(host.voters(), nowMs);
+  if (apartMs === null)
+    return clocks.findSkewed(host.voters(), nowMs).map(({ server, skewMs }) => {
+      const name = host.nameOf(server);
+      return createAlert('clockSkewed', name, describeSkew(name, skewMs));
+    });
+  const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: synchronize the clocks with NTP.`;
+  return [createAlert('clockSkewed', null, text)];
+}

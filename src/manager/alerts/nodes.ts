@@ -1,0 +1,114 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import { joinsNetwork } from '../../model/addresses.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
+import { isWithin, type Scope } from '../../model/scope.js';
+import type { Leadership } from '../leadership/leadership.js';
+import type { Replica } from '../replica/replica.js';
+
+const MAX_NAMED_NODES = 5;
+
+/** The problems that workers have declared to the leader. */
+export function computeNodeProblemAlerts(
+  { state, leadership }: Replica,
+  scope: Scope,
+  maxNamed = MAX_NAMED_NODES,
+): Alert[] {
+  const leftovers: Alert[] = [];
+  const unlimited: Alert[] = [];
+  for (const [id, { volumeLeftovers = [], limitsContainerMemory }] of leadership?.nodeProblems ??
+    []) {
+    const node = state.nodes.get(id);
+    if (node === undefined || !isWithin(node.queues, scope)) continue;
+    const about = `nodes/${encodeURIComponent(id)}`;
+    const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
+    if (first !== undefined) {
+      const more =
+        others.length > 0
+          ? ` The files of other deleted volumes (${others.length} more) also remain on that node.`
+          : '';
+      const text = `The files of a deleted volume remain in ${first.path} on node ${id} (${first.error}): remove that directory as root.${more}`;
+      leftovers.push(createAlert('volumeDataLeft', id, text, about));
+    }
+    if (limitsContainerMemory !== false) continue;
+    const tasks = [...node.assigned.values()];
+    if (
+      tasks.some(({ run, options }) => run.type === 'container' && options.resources.memoryMiB > 0)
+    ) {
+      const text = `The container engine of node ${id} cannot enforce memory limits, so the containers there can use more memory than they have asked for: ${MEMORY_LIMIT_ADVICE}.`;
+      unlimited.push(createAlert('memoryLimitUnenforced', id, text, about));
+    }
+  }
+  return [...leftovers.slice(0, maxNamed), ...unlimited.slice(0, maxNamed)];
+}
+
+/** A missing firewall matters only where an application has a network. */
+export function computeFirewallAlerts(
+  { nodes }: ClusterState,
+  scope: Scope,
+  maxNamed = MAX_NAMED_NODES,
+): Alert[] {
+  return [...nodes.values()]
+    .filter(
+      ({ capabilities, queues }) => capabilities?.firewall === false && isWithin(queues, scope),
+    )
+    .filter(({ assigned }) =>
+      [...assigned.values()].some(({ options, run }) => options.application && joinsNetwork(run)),
+    )
+    .slice(0, maxNamed)
+    .map(({ id }) => {
+      const text = `The container engine of node ${id} seems to run without its firewall, so any container there can reach the private ports of applications: start dockerd with its defaults for iptables, ip-masq and bridge, or give Podman the firewall_driver nftables or iptables.`;
+      return createAlert('firewallMissing', id, text, `nodes/${encodeURIComponent(id)}`);
+    });
+}
+
+/** If more than `maxNamed` nodes are lost, they share one alert. */
+export function computeLostNodeAlerts(
+  { nodes }: ClusterState,
+  scope: Scope,
+  maxNamed = 1,
+): Alert[] {
+  const lost = [...nodes.values()]
+    .filter(({ state, queues }) => state === 'lost' && isWithin(queues, scope))
+    .map(({ id }) => id)
+    .sort();
+  if (lost.length <= maxNamed)
+    return lost.map((id) => {
+      const text = `A node is lost: ${id}. Work from a lost node is moved to other nodes.`;
+      return createAlert('nodeLost', id, text, `nodes/${encodeURIComponent(id)}`);
+    });
+  const more = lost.length > MAX_NAMED_NODES ? ` and ${lost.length - MAX_NAMED_NODES} more` : '';
+  const names = `${lost.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
+  const text = `${lost.length} nodes are lost: ${names}. Work from a lost node is moved to other nodes.`;
+  return [createAlert('nodeLost', null, text, 'nodes?text=lost')];
+}
+
+/** Most nodes have fallen silent at once, so the leader waits before it declares them lost. */
+export function computeSilentNodeAlerts({ liveness }: Leadership): Alert[] {
+  const text = liveness.warning();
+  return text === null ? [] : [createAlert('nodesSilent', null, text)];
+}
+
+/** Names the nodes with the least space for the volumes or images that they have. */
+export function computeNodeDiskAlerts(
+  { host, usage }: Leadership,
+  maxNamed = MAX_NAMED_NODES,
+): Alert[] {
+  const { nodes } = host.state;
+  const low = [...usage].flatMap(([id, { disks }]) => {
+    const use = nodes.get(id)?.readyVolumes.length && isLow(disks.volumes) ? 'volumes' : 'images';
+    const disk = disks[use];
+    return disk !== undefined && isLow(disk) ? [{ id, use, ...disk }] : [];
+  });
+  return low
+    .sort((a, b) => a.freeMiB - b.freeMiB)
+    .slice(0, maxNamed)
+    .map(({ id, use, freeMiB, totalMiB }) =>
+      createAlert(
+        'nodeDiskLow',
+        id,
+        `Node ${id} has ${freeMiB} of ${totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`,
+        `nodes/${encodeURIComponent(id)}`,
+      ),
+    );
+}

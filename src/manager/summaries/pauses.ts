@@ -1,0 +1,16 @@
+import { ALL_SERVICES, ALL_TASKS } from '../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { toWallTime } from '../../model/dates.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { PausesResponse } from '../../protocol/schemas/cluster.js';
+
+export const listPauses = (
+  { paused, clockSegments }: ClusterState,
+  scope: Scope,
+): PausesResponse['paused'] =>
+  [...paused]
+    .filter(([name]) => name === ALL_TASKS || (name !== ALL_SERVICES && inScope(scope, name)))
+    .map(([name, sinceMs]) => ({
+      queue: name === ALL_TASKS ? null : name,
+      pausedAt: toWallTime(clockSegments, sinceMs),
+    }));

@@ -1,0 +1,85 @@
+import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
+import { toWallTime } from '../../model/dates.js';
+import { summarizeError } from '../../model/error-text.js';
+import type { Scope } from '../../model/scope.js';
+import {
+  getVersion,
+  type InstanceFailure,
+  isRollingOut,
+  type Service,
+} from '../../model/service.js';
+import type { ServiceSummary } from '../../protocol/schemas/services.js';
+import { findObstacle } from '../../scheduler/services/obstacles.js';
+import type { Replica } from '../replica/replica.js';
+import { describeSecretFailure, listRotatedSecrets } from './secret-notes.js';
+
+/** The part of a service's summary that says how the service is doing. */
+export type ServiceStatus = Pick<
+  ServiceSummary,
+  'id' | 'state' | 'version' | 'counts' | 'blocked' | 'rollout' | 'held'
+>;
+
+export const toDate = ({ state }: Replica, at: number): number =>
+  toWallTime(state.clockSegments, at);
+
+export function getServiceStatus(
+  replica: Replica,
+  service: Service,
+  scope?: Scope,
+  all = observeAll(replica.state, service.id),
+): ServiceStatus {
+  const { id, version, rollout } = service;
+  const healthy = all.filter(({ state }) => state === 'healthy');
+  const nowMs = replica.clusterMs();
+  const unproven = healthy.filter((each) => !isAvailable(service, each, nowMs));
+  const counts = {
+    desired: countDesired(replica.state, service),
+    healthy: healthy.length,
+    available: healthy.length - unproven.length,
+    updated: healthy.filter(({ instance }) => instance.version === version).length,
+    total: all.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
+  };
+  // An instance in a crash loop can be healthy for a moment.
+  const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
+  const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
+  const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
+  const { hold, template } = getVersion(service);
+  const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
+  const isUpdating = isRollingOut(service) && hasWork;
+  // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
+  const isIdle = service.replicas === 0 && !hasWork;
+  const settled = isDegraded ? 'degraded' : 'ready';
+  const failure = rollout.failure && failureView(replica, rollout.failure);
+  const secrets = listRotatedSecrets(service);
+  const awaitsPreflight = service.preflights?.some(
+    (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
+  );
+  return {
+    id,
+    state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,
+    version,
+    counts,
+    blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
+    rollout: {
+      state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
+      failures: rollout.failures,
+      startedAt: toDate(replica, rollout.startedAt),
+      failure: failure && {
+        ...failure,
+        reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
+      },
+      ...(secrets.length > 0 && { secrets }),
+    },
+    ...(((hold && isUpdating) || awaitsPreflight) && { held: true }),
+  };
+}
+
+/** `reason` is used in sentences. The stack stays with the instance's task. */
+export const failureView = <T extends Pick<InstanceFailure, 'at' | 'reason'>>(
+  replica: Replica,
+  failure: T,
+) => ({
+  ...failure,
+  at: toDate(replica, failure.at),
+  reason: summarizeError(failure.reason),
+});

@@ -1,0 +1,15 @@
+import type { ClusterState, TaskCounts } from '../../cluster/state/state.js';
+import { inScope, type Scope } from '../../model/scope.js';
+
+/** How many tasks of a scope are in each state. */
+export function countTasks({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
+  if (scope === undefined) return { ...counts };
+  const sum = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
+  const add = (queue: string, part: Partial<TaskCounts>): void => {
+    if (!inScope(scope, queue)) return;
+    for (const state of Object.keys(sum) as (keyof TaskCounts)[]) sum[state] += part[state] ?? 0;
+  };
+  for (const [name, queue] of queues.byName) add(name, queue.counts);
+  for (const [name, outcomes] of finished.byQueue) add(name, outcomes);
+  return sum;
+}

@@ -44,14 +44,16 @@ const Consistency = Type.Enum(['linearizable', 'stale']);
 const Limit = Type.Integer({ minimum: 1, maximum: 1000 });
 const Fingerprint = Type.String({
   pattern: FINGERPRINT_PATTERN,
-  description: 'Only failed tasks of this error group, or retrying ones with the state retrying',
+  description:
+    'Selects the failed tasks of this error group. With the state `retrying`, it selects the retrying tasks of the group instead',
 });
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 /** The query parameters that all paginated lists share. */
 const PageFields = { limit: Limit, cursor: Cursor, consistency: Consistency };
 const viewpoint = Query({
   view: Type.Enum(['own', 'leader'], {
-    description: "With `leader`, a follower returns the leader's response if it can get one",
+    description:
+      "With `leader`, a follower asks the leader and returns the leader's response, if the leader can be reached",
   }),
 });
 const read = Query({ consistency: Consistency });
@@ -61,29 +63,37 @@ const TaskFilterFields = {
   kind: tasks.KindFilterSchema,
   serviceId: Type.String({
     maxLength: 63,
-    description: 'Only instances of this service. Implies the kind instance',
+    description: 'Selects the instances of this service. This implies the kind `instance`',
   }),
   state: Type.Enum([...tasks.TaskStateSchema.enum, 'unfinished', ...CONDITIONS], {
     description:
-      'unfinished: pending, assigned or running. retrying: waiting for the next try after a failed attempt or step. backlog, delayed, suspended and blocked: the pending tasks that the dashboard lists under these names, so delayed leaves out retrying tasks',
+      'Selects tasks by state. `unfinished` means pending, assigned or running. `retrying` selects the tasks that wait for another try after a failed attempt or step. `backlog`, `delayed`, `suspended` and `blocked` select the pending tasks that the dashboard lists under those names, so `delayed` does not include retrying tasks',
   }),
   pendingReason: Type.Enum([...PENDING_FILTERS], {
     description:
-      'Only pending tasks with this reason. backlog: paused, limit, capacity, nodeSlowed or noSuchNode. delayed: scheduled or backoff. retrying: any reason, if the task waits for a retry',
+      'Selects the tasks that are pending for this reason. `backlog` stands for paused, limit, capacity, nodeSlowed and noSuchNode. `delayed` stands for scheduled and backoff. `retrying` selects the tasks that wait for a retry, whatever their reason',
   }),
   nodeId: Id,
   handler: Id,
   queue: Id,
   group: Type.String({ minLength: 1, maxLength: 128 }),
-  key: Type.String({ minLength: 1, maxLength: 256, description: 'A unique key' }),
-  label: Type.String({ maxLength: 512, description: 'NAME=VALUE' }),
+  key: Type.String({
+    minLength: 1,
+    maxLength: 256,
+    description: 'Selects the tasks with this unique key',
+  }),
+  label: Type.String({
+    maxLength: 512,
+    description: 'Selects the tasks with this label, written as NAME=VALUE',
+  }),
   /** Compared with the time at which a task finished, or was submitted if it is not finished. */
   since: When,
   until: When,
   text: Type.String({
     minLength: 1,
     maxLength: 256,
-    description: 'A text in the id, command, input, output, value or error',
+    description:
+      'Selects the tasks that contain this text in their id, command, input, output, value or error',
   }),
   fingerprint: Fingerprint,
 };
@@ -95,16 +105,20 @@ const TaskQuerySchema = Query({
 const BulkFields = {
   filter: Query({
     ...TaskFilterFields,
-    schedule: Type.String({ maxLength: 128, description: 'The value of the label schedule' }),
+    schedule: Type.String({
+      maxLength: 128,
+      description: 'Selects the tasks whose label `schedule` has this value',
+    }),
     ids: Type.Array(Id, {
       maxItems: MAX_BULK_IDS,
-      description: 'These tasks, of any kind. The filter can then have no other field',
+      description:
+        'Selects exactly these tasks, which may be of any kind. The filter must then have no other field',
     }),
   }),
   dryRun: Type.Optional(
     Type.Boolean({
       description:
-        'This call only searches. Begin with it if calls may be repeated: its cursor fixes the selection',
+        'Makes this call search without changing any task. If your calls may be repeated, begin with a dry run, because the cursor that it returns fixes which tasks are selected',
     }),
   ),
   cursor: Cursor,
@@ -128,7 +142,7 @@ const ROWS = {
     query: Query({
       wait: Duration(
         'wait',
-        'How long to wait for the results. Once one task has its outcome, the others get 20 ms more',
+        'How long to wait for the results. As soon as one task has ended, the response waits at most 20 ms more for the other tasks',
       ),
     }),
     body: Type.Array(tasks.TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
@@ -141,7 +155,7 @@ const ROWS = {
       cursor: Type.Union([Type.String(), Type.Null()]),
       lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
         description:
-          'The time of the last task that was checked for this page: the progress of the search',
+          'The time of the last task that was checked for this page, which shows how far the search has come',
       }),
       revision: Type.Integer(),
     }),
@@ -151,7 +165,8 @@ const ROWS = {
       wait: Duration('wait', 'How long to wait for the task to finish'),
       progressAfter: Type.Integer({
         minimum: 0,
-        description: 'A revision of the task. Progress after it ends the wait, too',
+        description:
+          'A revision of the task. The wait also ends if the task reports progress after this revision',
       }),
       consistency: Consistency,
     }),
@@ -171,10 +186,15 @@ const ROWS = {
     body: Closed({
       ...BulkFields,
       dependents: Type.Optional(
-        Type.Boolean({ description: 'Also retry the tasks that ended because of them' }),
+        Type.Boolean({
+          description: 'Also retries the tasks that ended because of the selected tasks',
+        }),
       ),
       fresh: Type.Optional(
-        Type.Boolean({ description: 'Handlers start afresh, and their effects repeat' }),
+        Type.Boolean({
+          description:
+            'Makes handlers start from the beginning, so their side effects will happen again',
+        }),
       ),
     }),
     response: tasks.BulkProgressSchema,
@@ -182,10 +202,12 @@ const ROWS = {
   retryTask: {
     query: Query({
       dependents: Type.Enum(['report', 'retry'], {
-        description: 'What happens to the tasks that ended because of it. Default: report',
+        description:
+          'Whether the tasks that ended because of this task are only reported, or are retried too. Default: report',
       }),
       checkpoints: Type.Enum(['keep', 'drop'], {
-        description: 'drop: a handler starts afresh, and its effects repeat. Default: keep',
+        description:
+          'With `drop`, a handler starts from the beginning, so its side effects will happen again. Default: keep',
       }),
     }),
     response: tasks.RetriedTaskSchema,
@@ -215,7 +237,7 @@ const ROWS = {
   },
   getWorkflow: {
     query: Query({
-      wait: Duration('wait', 'How long to wait for its end'),
+      wait: Duration('wait', 'How long to wait for the workflow to finish'),
       consistency: Consistency,
     }),
     response: workflows.WorkflowViewSchema,
@@ -224,7 +246,10 @@ const ROWS = {
   listWorkflowTasks: {
     query: Query({
       state: workflows.MemberStateSchema,
-      stage: { ...Id, description: 'The id of a stage of its graph' } as typeof Id,
+      stage: {
+        ...Id,
+        description: "Selects the tasks of one stage, by its id in the workflow's graph",
+      } as typeof Id,
       ...PageFields,
     }),
     response: workflows.WorkflowTasksResponseSchema,
@@ -234,7 +259,8 @@ const ROWS = {
   listQueues: {
     query: Query({
       order: Type.Enum(['name', 'urgency'], {
-        description: 'The default is `name`. Urgency changes all the time, so it has one page only',
+        description:
+          'The sort order. Default: `name`. A list that is sorted by urgency has only one page, because that order changes all the time',
       }),
       limit: Limit,
       cursor: Cursor,
@@ -250,13 +276,18 @@ const ROWS = {
     query: Query({
       order: Type.Enum([...queues.GROUP_ORDERS], {
         description:
-          'wait (the default): the longest wait first. backlog: the largest backlog first',
+          'With `wait` (the default), the groups with the longest wait come first. With `backlog`, the groups with the largest backlog come first',
       }),
-      limit: Type.Integer({ minimum: 1, maximum: 100, description: 'The default is 20' }),
+      limit: Type.Integer({
+        minimum: 1,
+        maximum: 100,
+        description: 'How many groups to return. Default: 20',
+      }),
       group: Type.String({
         minLength: 1,
         maxLength: 128,
-        description: 'Only this group. If it has no unfinished tasks, its counts are 0',
+        description:
+          'Returns only this group. If the group has no unfinished tasks, its counts are 0',
       }),
     }),
     response: queues.GroupsResponseSchema,
@@ -266,7 +297,7 @@ const ROWS = {
   resetQueue: { response: queues.QueueViewSchema },
   listSchedules: {
     query: Query({
-      failing: Type.Enum(['true'], { description: 'Only those that are failing' }),
+      failing: Type.Enum(['true'], { description: 'Selects the schedules that are failing' }),
       ...PageFields,
     }),
     response: schedules.SchedulesResponseSchema,
@@ -282,21 +313,26 @@ const ROWS = {
   },
   apply: {
     query: Query({
-      dryRun: Type.Enum(['true', 'false'], { description: 'Only say what would change' }),
+      dryRun: Type.Enum(['true', 'false'], {
+        description: 'Reports what would change, without changing anything',
+      }),
       prune: Type.Enum(['true', 'false'], {
-        description: 'Remove the services and schedules that have left the application',
+        description:
+          "Removes the application's services and schedules that are no longer in the file",
       }),
       adopt: Type.Enum(['true', 'false'], {
         description:
-          'For a name that exists outside of all applications: take it over, or create a new one. Default: refuse',
+          'What to do if a name in the file already exists outside of any application. With true, the application takes the existing item over. With false, the application creates its own. By default, the request is refused',
       }),
       replace: Type.Enum(['true', 'false'], {
-        description: 'Change a service with a volume that another file without a name has applied',
+        description:
+          'Allows a file without a name to change a service that has a volume, even if a different file without a name has applied that service',
       }),
       source: Type.String({
         minLength: 1,
         maxLength: 1024,
-        description: 'What tells this file from others without a name, such as its absolute path',
+        description:
+          'A text that distinguishes this file from other files without a name, such as its absolute path',
       }),
     }),
     body: services.ManifestSchema,
@@ -307,7 +343,8 @@ const ROWS = {
     query: Query({
       maxInstances: Type.Integer({
         minimum: 1,
-        description: 'Return only this many instances, those that are not healthy first',
+        description:
+          'The maximum number of instances to return. Instances that are not healthy come first',
       }),
       consistency: Consistency,
     }),
@@ -347,11 +384,11 @@ const ROWS = {
         minLength: 1,
         maxLength: 256,
         description:
-          'Words that all occur in the id, the state (also degraded) or the labels as NAME=VALUE, in any case',
+          'Selects the nodes that match all of these words, ignoring case. A word can occur in the id, in the state (including `degraded`), or in a label written as NAME=VALUE',
       }),
       order: Type.Enum(NODE_ORDERS, {
         description:
-          'Default: id. A minus sorts downwards. Nodes whose value changes between two pages can be missed or repeated',
+          "The field to sort by. Put a minus in front for descending order. If a node's value changes between two pages, the node may be missed or listed twice. Default: id",
       }),
       ...PageFields,
     }),
@@ -369,7 +406,7 @@ const ROWS = {
     query: Query({
       deadline: Duration(
         'deadline',
-        'After this time, remaining tasks are stopped and run elsewhere',
+        "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere",
       ),
     }),
     response: nodes.NodeViewSchema,
@@ -433,7 +470,7 @@ const ROWS = {
     query: Query({
       state: Type.Enum(['failed', 'retrying'], {
         description:
-          'failed (the default): the errors of tasks that have failed for good. retrying: the latest errors of tasks that wait for a retry',
+          'With `failed` (the default), the response groups the errors of tasks that have failed for good. With `retrying`, it groups the latest errors of tasks that wait for a retry',
       }),
       kind: tasks.KindFilterSchema,
       queue: Id,
@@ -493,7 +530,7 @@ const ROWS = {
   pruneCa: {
     query: Query({
       force: Type.Enum(['true', 'false'], {
-        description: 'Also if that locks out managers, workers or tokens',
+        description: 'Removes the old CAs even if that will lock out managers, workers or tokens',
       }),
     }),
     response: access.CaResponseSchema,

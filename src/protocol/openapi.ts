@@ -145,7 +145,7 @@ export function createOpenApi(version: string) {
       },
       responses: {
         Problem: {
-          description: 'The reason, with a stable code (docs/reference/errors.md)',
+          description: 'Why the request has failed, with a stable code (docs/reference/errors.md)',
           content: { 'application/problem+json': error },
         },
       },

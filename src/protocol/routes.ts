@@ -21,9 +21,9 @@ export const RESOURCES = {
   services: { routes: serviceRoutes, description: 'Programs and containers that are kept running' },
   secrets: {
     routes: secretRoutes,
-    description: 'Values that only the work of an application gets',
+    description: 'Confidential values that only the services and tasks of one application receive',
   },
-  volumes: { routes: volumeRoutes, description: 'Directories of nodes that outlive their tasks' },
+  volumes: { routes: volumeRoutes, description: 'Directories on nodes whose data outlives a task' },
   nodes: {
     routes: nodeRoutes,
     description: 'Nodes, and the protocol of their workers (docs/reference/worker-protocol.md)',

@@ -90,7 +90,7 @@ export const ENGINE_ROWS = {
     ...DETAILS,
     default: [],
     description:
-      'Linux capabilities to add to the container. The worker needs --grant cap=NAME for each',
+      'Linux capabilities to add to the container. The worker needs --grant cap=NAME for each capability',
   }),
   devicePaths: option(
     listOf(
@@ -101,7 +101,7 @@ export const ENGINE_ROWS = {
       ...DETAILS,
       default: [],
       description:
-        'Device files of the node: SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each',
+        'Device files of the node, as SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each device',
     },
   ),
   sysctls: option(
@@ -109,7 +109,8 @@ export const ENGINE_ROWS = {
     {
       ...DETAILS,
       default: {},
-      description: 'Kernel parameters by name. The worker needs --grant sysctl=NAME for each',
+      description:
+        'Kernel parameters by name. The worker needs --grant sysctl=NAME for each parameter',
     },
   ),
   groupAdd: option(
@@ -118,14 +119,14 @@ export const ENGINE_ROWS = {
       ...DETAILS,
       default: [],
       description:
-        "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each",
+        "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each group",
     },
   ),
   containerLabels: option(LABELS, {
     ...DETAILS,
     default: {},
     description:
-      'Labels to set on the container in the engine. The worker needs --grant label=NAME for each. A token that is limited to queues cannot set any',
+      'Labels to set on the container in the engine. The worker needs --grant label=NAME for each label. A token that is limited to queues cannot set labels',
   }),
   privileged: option(boolean, {
     ...DETAILS,

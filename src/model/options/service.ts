@@ -15,9 +15,9 @@ export const UPDATE_ROWS = {
   maxSurge: option(INSTANCES, {
     default: 1,
     description:
-      'How many instances may exist in addition to `replicas`. Instances on draining nodes do not count',
+      'How many instances may exist in addition to `replicas` during an update. Instances on draining nodes do not count',
     defaultText:
-      '1, or 0 if it is exclusive, or has a static port or a writable mount that is not shared',
+      '1, or 0 if the service is exclusive, has a static port, or has a writable mount that is not shared',
   }),
   maxUnavailable: option(INSTANCES, {
     default: 0,
@@ -68,18 +68,21 @@ export const SERVICE_ROWS = {
     default: {},
     description: 'A task that must succeed before a new version starts, such as a migration',
   }),
-  update: option(object(UPDATE_ROWS), { default: {}, description: 'How instances are replaced' }),
+  update: option(object(UPDATE_ROWS), {
+    default: {},
+    description: 'How instances are replaced during an update',
+  }),
   healthCheck: option(object(CHECK_ROWS), {
     default: {},
     description:
-      "One of http, tcp, command and disable. Default: the image's HEALTHCHECK, else tcp if there is a port",
+      "How to check that an instance is healthy. Give one of http, tcp, command and disable. By default, the image's HEALTHCHECK is used. Without one, a service that has a port gets a tcp check",
   }),
   // Traefik polls every 5 s by default, and applies a change within 2 s.
   shutdownDelay: option(duration({ max: '1h' }), {
     default: '10s',
     description:
       'How long to wait between removing an instance from the endpoints and sending it the stop signal',
-    defaultText: '10s if it has ports and is not exclusive, else 0',
+    defaultText: '10s if the service has ports and is not exclusive, and otherwise 0',
   }),
 };
 

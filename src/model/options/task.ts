@@ -359,7 +359,8 @@ export const TASK_ROWS = {
   ),
   submittedBy: option(text({}), {
     default: '',
-    description: "The name of the submitter's token, or empty if the managers require none",
+    description:
+      "The name of the submitter's token, or empty if the managers do not require tokens",
     traits: ['readOnly'],
   }),
   tokenId: option(text({}), {

@@ -31,13 +31,13 @@ export const accessRoutes = {
     where: 'leader',
     role: 'known',
     scoped: 'allow',
-    summary: 'The name and role of the token of this request',
+    summary: 'Get the name and role of the token that makes this request',
   },
   getCa: {
     ...PUBLIC,
     path: '/v1/ca',
     summary:
-      'The certificates of the CAs of this cluster, newest last. Compare their fingerprints before you trust them',
+      "Get the certificates of this cluster's CAs, newest last. Compare their fingerprints before you trust them",
   },
   issueCertificate: {
     method: 'POST',
@@ -81,7 +81,7 @@ export const accessRoutes = {
     ...ADMIN,
     method: 'GET',
     path: '/v1/tokens',
-    summary: 'The tokens of the cluster, without their secrets',
+    summary: 'List the tokens of the cluster, without their secrets',
   },
   createToken: {
     ...ADMIN,

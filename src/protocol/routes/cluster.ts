@@ -5,12 +5,12 @@ export const clusterRoutes = {
     ...PUBLIC,
     path: '/v1/leader',
     admission: 'immediate',
-    summary: 'The leader, as this manager knows it',
+    summary: 'Get the current leader, as far as this manager knows',
   },
   getManager: {
     ...PUBLIC,
     path: '/v1/manager',
-    summary: 'The identity of this manager, and its cluster',
+    summary: 'Get the identity of this manager and of its cluster',
   },
   listManagers: {
     method: 'GET',
@@ -18,7 +18,7 @@ export const clusterRoutes = {
     where: 'leader',
     role: 'read',
     scoped: 'allow',
-    summary: 'The managers of the cluster, as its leader knows them',
+    summary: 'List the managers of the cluster, as the leader knows them',
   },
   joinCluster: {
     method: 'POST',
@@ -32,7 +32,7 @@ export const clusterRoutes = {
     ...ADMIN,
     method: 'DELETE',
     path: '/v1/managers/:id',
-    summary: 'Remove a manager from the cluster for good; its data stays on its disk',
+    summary: "Remove a manager from the cluster for good. The manager's data stays on its disk",
   },
   promoteManager: {
     ...ADMIN,
@@ -44,7 +44,7 @@ export const clusterRoutes = {
     ...ADMIN,
     method: 'POST',
     path: '/v1/managers/:id/demote',
-    summary: 'Make a manager a learner, until it is promoted',
+    summary: 'Turn a manager into a learner, which does not vote until it is promoted',
   },
   moveManager: {
     ...ADMIN,
@@ -61,7 +61,7 @@ export const clusterRoutes = {
   okToStopManager: {
     ...CLUSTER_READ,
     path: '/v1/managers/:id/ok-to-stop',
-    summary: 'Whether the cluster keeps working if this manager stops now',
+    summary: 'Check whether the cluster would keep working if this manager stopped now',
   },
   startVerification: {
     ...CLUSTER_OPERATE,

@@ -5,13 +5,13 @@ export const eventRoutes = {
     ...READ,
     path: '/v1/audit',
     summary:
-      'The event log: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and CAs',
+      'List the event log, newest first. Each event says who did what to a task, a node or another resource. Only admins can see changes to tokens and CAs',
   },
   watchEvents: {
     ...READ,
     path: '/v1/events',
     stream: true,
     summary:
-      'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
+      'Stream events as NDJSON, or as server-sent events if you send `accept: text/event-stream`. You can continue from a cursor on any manager',
   },
 } as const satisfies Record<string, Route>;

@@ -29,13 +29,13 @@ export const nodeRoutes = {
     ...WORKER,
     method: 'GET',
     path: '/v1/nodes/:id/registration',
-    summary: 'A worker asks who has registered its node last',
+    summary: 'A worker asks which worker has registered its node most recently',
   },
   drainNode: {
     ...CLUSTER_OPERATE,
     method: 'POST',
     path: '/v1/nodes/:id/drain',
-    summary: 'Assign no new tasks to the node',
+    summary: 'Drain the node, so that no new tasks are assigned to it',
   },
   undrainNode: {
     ...CLUSTER_OPERATE,
@@ -48,13 +48,13 @@ export const nodeRoutes = {
     method: 'DELETE',
     path: '/v1/nodes/:id',
     summary:
-      'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
+      'Remove the node, revoke its certificate and free its name. Attempts that are running on the node count as lost immediately',
   },
   reportNode: {
     ...WORKER,
     method: 'POST',
     path: '/v1/nodes/:id/reports',
-    summary: 'A worker reports its attempts. Also counts as a heartbeat',
+    summary: 'A worker reports on its attempts. A report also counts as a heartbeat',
   },
   renewLeases: {
     ...WORKER,
@@ -87,6 +87,6 @@ export const nodeRoutes = {
     method: 'GET',
     path: '/v1/nodes/:id/assignments',
     stream: true,
-    summary: 'NDJSON stream of assignments, on the leader only',
+    summary: 'A worker streams its assignments as NDJSON. Only the leader serves this stream',
   },
 } as const satisfies Record<string, Route>;

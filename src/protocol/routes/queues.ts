@@ -11,7 +11,7 @@ export const queueRoutes = {
     ...OPERATE,
     method: 'POST',
     path: '/v1/resume',
-    summary: 'Start tasks again. A queue that was paused by name must be resumed by name',
+    summary: 'Allow tasks to start again. A queue that was paused by name must be resumed by name',
   },
   listQueues: {
     ...LEADER_READ,
@@ -27,12 +27,14 @@ export const queueRoutes = {
   getQueueHistory: {
     ...LEADER_READ,
     path: '/v1/queues/:id/history',
-    summary: 'The backlog, wait and run time of a queue in each interval of a range (default 1h)',
+    summary:
+      'Get the backlog, waiting time and run time of a queue for each interval of a time range (default 1h)',
   },
   listGroups: {
     ...LEADER_READ,
     path: '/v1/queues/:id/groups',
-    summary: 'The groups of a queue with the longest waits or the largest backlogs, or one group',
+    summary:
+      'List the groups of a queue that have the longest waits or the largest backlogs, or get a single group',
   },
   upsertQueue: {
     ...OPERATE,

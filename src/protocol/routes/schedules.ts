@@ -15,7 +15,8 @@ export const scheduleRoutes = {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/schedules',
-    summary: 'Create a schedule, or change the one with this id. Idempotent',
+    summary:
+      'Create a schedule, or change the schedule with this id. The request is safe to repeat',
   },
   removeSchedule: {
     ...SUBMIT,
@@ -27,18 +28,18 @@ export const scheduleRoutes = {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/schedules/:id/pause',
-    summary: 'Pause a schedule: it submits no more tasks',
+    summary: 'Pause a schedule, so that it submits no more tasks',
   },
   resumeSchedule: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/schedules/:id/resume',
-    summary: 'Resume a schedule with its next due time',
+    summary: 'Resume a schedule. It will run again at its next due time',
   },
   triggerSchedule: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/schedules/:id/run',
-    summary: 'Submit a task of the schedule now, even if it is paused',
+    summary: "Submit the schedule's task now, even if the schedule is paused",
   },
 } as const satisfies Record<string, Route>;

@@ -12,13 +12,14 @@ export const secretRoutes = {
     method: 'POST',
     path: '/v1/secrets',
     summary:
-      'Set secrets of an application. Either all of them are set or none. Nothing is restarted. Idempotent',
+      'Set secrets of an application. Either all of the secrets are set, or none. No service is restarted. The request is safe to repeat',
   },
   revertSecret: {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/secrets/:id/revert',
-    summary: 'Make an earlier value of the secret APPLICATION:NAME the current one. Idempotent',
+    summary:
+      'Restore an earlier value of the secret APPLICATION:NAME. The request is safe to repeat',
   },
   removeSecret: {
     ...EXECUTE,

@@ -9,7 +9,7 @@ export const serviceRoutes = {
     method: 'POST',
     path: '/v1/apply',
     summary:
-      'Create or change services, queues and schedules together. Services need the role execute, and queues need the role operate. Idempotent',
+      'Create or change services, queues and schedules together. Services need the role execute, and queues need the role operate. The request is safe to repeat',
   },
   listServices: {
     ...READ,
@@ -57,7 +57,8 @@ export const serviceRoutes = {
     where: 'any',
     method: 'POST',
     path: '/v1/execs/:id',
-    summary: 'Write the input of a command, read its output, or kill it. Idempotent',
+    summary:
+      'Write the input of a command, read its output, or kill the command. The request is safe to repeat',
   },
   relayExec: {
     method: 'POST',
@@ -71,17 +72,19 @@ export const serviceRoutes = {
   listEndpoints: {
     ...DISCOVERY,
     path: '/v1/services/:id/endpoints',
-    summary: 'The addresses of the healthy instances. 503 without a quorum',
+    summary:
+      'List the addresses of the healthy instances. Responds with 503 if the managers have no quorum',
   },
   listServiceTargets: {
     ...DISCOVERY,
     path: '/v1/discovery/prometheus',
     summary:
-      'The ports of healthy instances, for http_sd_configs of Prometheus. 503 without a quorum',
+      'List the ports of the healthy instances, for http_sd_configs of Prometheus. Responds with 503 if the managers have no quorum',
   },
   getTraefikConfig: {
     ...DISCOVERY,
     path: '/v1/discovery/traefik',
-    summary: 'Healthy instances and routes, for the HTTP provider of Traefik. 503 without a quorum',
+    summary:
+      'Get the healthy instances and the routes, for the HTTP provider of Traefik. Responds with 503 if the managers have no quorum',
   },
 } as const satisfies Record<string, Route>;

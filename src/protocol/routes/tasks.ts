@@ -20,7 +20,8 @@ export const taskRoutes = {
     method: 'POST',
     path: '/v1/tasks/batch',
     admission: 'submit',
-    summary: 'Submit up to 10,000 tasks in order; each has its own result, which may be an error',
+    summary:
+      'Submit up to 10,000 tasks in order. Each task has its own result, which may be an error',
   },
   listTasks: {
     ...READ,
@@ -45,14 +46,14 @@ export const taskRoutes = {
     ...READ,
     path: '/v1/tasks/:id/log',
     summary:
-      'A chunk of the output of a task, while it runs and afterwards. `next` has the position of the next chunk. With `wait` the response waits for new output',
+      "Get a chunk of a task's output, while the task runs or afterwards. `next` is the position of the next chunk. With `wait`, the response is held until there is new output",
   },
   cancelTask: {
     ...SUBMIT,
     method: 'POST',
     path: '/v1/tasks/:id/cancel',
     summary:
-      'Cancel a task; a running attempt is stopped by its worker. With `force` the task ends at once, even if its code still runs',
+      'Cancel a task. If an attempt is running, its worker will stop it. With `force`, the task ends at once, even if its code is still running',
   },
   retryTask: {
     ...SUBMIT,
@@ -109,7 +110,7 @@ export const taskRoutes = {
   explainTask: {
     ...LEADER_READ,
     path: '/v1/tasks/:id/explain',
-    summary: 'Why a task does not run, with the reason for each node',
+    summary: 'Explain why a task is not running, with the reason for each node',
   },
   purgeTasks: {
     ...OPERATE,

@@ -2,24 +2,29 @@ import { EXECUTE, READ, type Route } from './route.js';
 
 export const volumeRoutes = {
   listVolumes: { ...READ, path: '/v1/volumes', summary: 'All volumes, sorted by name' },
-  getVolume: { ...READ, path: '/v1/volumes/:id', summary: 'One volume, and what uses it' },
+  getVolume: {
+    ...READ,
+    path: '/v1/volumes/:id',
+    summary: 'Get one volume, with a list of what uses the volume',
+  },
   createVolume: {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/volumes/:id',
-    summary: 'Create an empty volume on a node. Idempotent',
+    summary: 'Create an empty volume on a node. The request is safe to repeat',
   },
   moveVolume: {
     ...EXECUTE,
     method: 'POST',
     path: '/v1/volumes/:id/move',
-    summary: 'Switch a volume to the copy that a node already has. No data is copied. Idempotent',
+    summary:
+      'Switch a volume to a copy that a node already has. No data is copied. The request is safe to repeat',
   },
   deleteVolume: {
     ...EXECUTE,
     method: 'DELETE',
     path: '/v1/volumes/:id',
     summary:
-      'Delete a volume with its data, unless it is in use. Waits up to 3 s for its worker to remove the files',
+      'Delete a volume and its data, unless the volume is in use. The response waits up to 3 seconds for the worker to remove the files',
   },
 } as const satisfies Record<string, Route>;

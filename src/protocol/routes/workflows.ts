@@ -12,13 +12,14 @@ export const workflowRoutes = {
   listWorkflows: {
     ...READ,
     path: '/v1/workflows',
-    summary: 'List workflows and arrays, newest first, the unfinished ones before the others',
+    summary:
+      'List workflows and arrays. Unfinished ones come before finished ones, and each part has the newest first',
   },
   getWorkflow: {
     ...READ,
     path: '/v1/workflows/:id',
     summary:
-      'The state and counts of a workflow or array; `wait` holds the response until it is finished',
+      'Get the state and counts of a workflow or array. With `wait`, the response is held until the workflow has finished',
   },
   getWorkflowGraph: {
     ...READ,
@@ -30,6 +31,6 @@ export const workflowRoutes = {
     ...READ,
     path: '/v1/workflows/:id/tasks',
     summary:
-      'The tasks of a workflow or array with their edges and times, each after its dependencies',
+      'List the tasks of a workflow or array, with their edges and times. Each task comes after its dependencies',
   },
 } as const satisfies Record<string, Route>;

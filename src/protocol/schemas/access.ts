@@ -15,7 +15,7 @@ const HostGrants = Type.Unsafe<readonly string[]>(
     minItems: 1,
     maxItems: MAX_SCOPE_PATTERNS,
     description:
-      'With `queues`: the hosts that routes of its services may have, such as pay.example or *.billing.example',
+      'For a token that is limited to `queues`: the hosts that the routes of its services may use, such as pay.example or *.billing.example',
   }),
 );
 
@@ -31,7 +31,8 @@ export const TokenViewSchema = Type.Object({
   hosts: Type.Optional(HostGrants),
   reservedNodes: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'In lists: the node names that this token holds without a node',
+      description:
+        'The node names that this token has reserved, and for which no node exists. Only lists of tokens have this field',
     }),
   ),
 });
@@ -48,7 +49,9 @@ export const CreateTokenBodySchema = Closed({
   name: Id,
   role: RoleSchema,
   expiresAt: Type.Optional(TimeOrNull),
-  ttl: Type.Optional(Duration('ttl', 'The lifetime, instead of expiresAt')),
+  ttl: Type.Optional(
+    Duration('ttl', 'How long the token is valid. You can give this instead of `expiresAt`'),
+  ),
   secret: Type.Optional(TokenSecret),
   labels: Type.Optional(Labels),
   queues: Type.Optional(QueuePatterns),
@@ -82,7 +85,8 @@ export const CertificateBodySchema = Closed({
   joinSecret: Type.Optional(
     Type.String({
       maxLength: 128,
-      description: "For a manager's first certificate: the secret whose hash it joined with",
+      description:
+        'When a manager asks for its first certificate, this is the secret whose hash the manager sent when it joined',
     }),
   ),
   hosts: Type.Optional(

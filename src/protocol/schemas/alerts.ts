@@ -5,19 +5,22 @@ import { Nullable } from './common.js';
 export const AlertSchema = Type.Object({
   code: Type.Unsafe<AlertCode>(Type.Enum(Object.keys(ALERT_KINDS))),
   subject: Nullable(
-    Type.String({ description: 'What is affected. With `code`, it identifies the alert' }),
+    Type.String({
+      description: 'What the alert is about. An alert is identified by its `code` and its subject',
+    }),
   ),
   level: Type.Enum(['bad', 'warn']),
   text: Type.String(),
   about: Nullable(
     Type.String({
-      description: 'The page of the dashboard with details: its address without the first slash',
+      description:
+        'The address of the dashboard page that has the details, without the leading slash',
     }),
   ),
 });
 
 export const AlertsSchema = Type.Array(AlertSchema, {
-  description: 'Problems that need a person, worst first',
+  description: "The problems that need somebody's attention, with the worst first",
 });
 
 export const AlertsResponseSchema = Type.Object({ alerts: AlertsSchema });

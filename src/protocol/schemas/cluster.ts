@@ -12,7 +12,9 @@ export const LeaderResponseSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
   term: Type.Integer(),
   cluster: ClusterRefSchema,
-  retryWindowMs: Type.Integer({ description: 'For how long a submit can be repeated safely' }),
+  retryWindowMs: Type.Integer({
+    description: 'For how many milliseconds you can repeat a submit without creating a second task',
+  }),
 });
 /** The leader of a Raft term with its base URL, or null if none is known. */
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;
@@ -39,7 +41,9 @@ export type ClusterVersionView = Static<typeof ClusterVersionSchema>;
 
 export const ClusterViewSchema = Type.Object({
   clusterId: Type.String(),
-  clusterName: Type.Optional(Type.String({ description: 'Absent if it has none' })),
+  clusterName: Type.Optional(
+    Type.String({ description: 'The name of the cluster. Missing if the cluster has no name' }),
+  ),
   serverId: Type.Integer(),
   role: Type.String(),
   term: Type.Integer(),
@@ -75,11 +79,12 @@ export const ClusterViewSchema = Type.Object({
         Type.Number({ description: 'Free space that the database needs for its next compaction' }),
       ),
       snapshotBytes: Type.Optional(
-        Type.Number({ description: 'The free space that is kept for receiving a snapshot.' }),
+        Type.Number({ description: 'The free space that is kept for receiving a snapshot' }),
       ),
       releasedBytes: Type.Optional(
         Type.Number({
-          description: 'The space that the reserve file has released. Not counted as free.',
+          description:
+            'The space that was gained by shrinking the reserve file. It does not count as free space',
         }),
       ),
       backlogBytes: Type.Optional(
@@ -101,7 +106,8 @@ const SettingsSchema = Type.Object({
   name: Type.String({
     pattern: '^[^\\x00-\\x1f\\x7f-\\x9f]*$',
     maxLength: 64,
-    description: 'The name of the cluster, for people. Empty for none',
+    description:
+      'A name by which people can recognize the cluster. Empty if the cluster has no name',
   }),
   maxStateBytes: Type.Integer({
     minimum: 2 ** 20,
@@ -117,7 +123,7 @@ const SettingsSchema = Type.Object({
   }),
   autoCreateVolumes: Type.Boolean({
     description:
-      'Whether its first writer creates a volume. Default: true. A restore or recovery turns it off',
+      'Whether a volume is created automatically when its first writer needs it. Default: true. A restore or a recovery turns this setting off',
   }),
 });
 /** Omitted settings keep their value. */
@@ -126,9 +132,9 @@ export const SettingsViewSchema = Type.Object({
   ...SettingsSchema.properties,
   stateLimitBytes: Type.Integer({
     description:
-      'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that',
+      "The limit that is in effect. It is lower than `maxStateBytes` if a manager's heap is too small for that much state",
   }),
-  stateBytes: Type.Integer({ description: 'The current size' }),
+  stateBytes: Type.Integer({ description: 'The current size of the state' }),
   payloadStorageBytes: Type.Integer({
     description: 'The current size of the inputs and steps on disk',
   }),

@@ -25,7 +25,7 @@ export const QueuePatterns = Type.Unsafe<readonly string[]>(
     minItems: 1,
     maxItems: MAX_SCOPE_PATTERNS,
     description:
-      'The queues and handlers to which it is limited: names, or prefixes like billing-*',
+      'The queues and handlers to which the token is limited. Each entry is a name, or a prefix such as billing-*',
   }),
 );
 export const Label = Type.Unsafe<string>(LABEL.schema);
@@ -67,11 +67,16 @@ export const FieldProblemFields = {
   path: Type.Optional(
     Type.Unsafe<FieldPath>(
       Type.Array(Type.Union([Type.String(), Type.Integer()]), {
-        description: 'The names and list indexes that lead to the field at fault, or a parameter',
+        description:
+          'The path to the invalid field, as a list of names and array indexes, or the name of the invalid parameter',
       }),
     ),
   ),
-  reason: Type.Optional(Type.String({ description: 'What is wrong there, without the path' })),
+  reason: Type.Optional(
+    Type.String({
+      description: 'What is wrong with that field. This text does not repeat the path',
+    }),
+  ),
 };
 
 export const ProblemSchema = Type.Object({
@@ -94,9 +99,10 @@ export const TargetsResponseSchema = Type.Array(
 
 export const RequestId = Type.Optional({
   ...Id,
-  description: 'A repeated request with the same id changes nothing',
+  description:
+    'An id of your choice for this request. If you repeat the request with the same id, nothing more is changed',
 } as typeof Id);
 
 export const Application = Type.Optional(
-  Type.String({ description: 'The application that owns it, if any' }),
+  Type.String({ description: 'The application that owns this resource, if any' }),
 );

@@ -23,12 +23,19 @@ export const AuditEventSchema = Type.Object({
   before: TextOrNull,
   after: TextOrNull,
   reason: Type.Optional(
-    Type.String({ description: 'For schedule.skipped: why the run was skipped' }),
+    Type.String({
+      description: 'Why the run was skipped. Only `schedule.skipped` events have this field',
+    }),
   ),
-  version: Type.Optional(Type.Integer({ description: 'For a secret: its current version' })),
+  version: Type.Optional(
+    Type.Integer({
+      description: 'The current version of the secret, if the event is about a secret',
+    }),
+  ),
   command: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'For instance.exec: the program and, for admins and its caller, the arguments',
+      description:
+        'The program that was run, in an `instance.exec` event. Admins and the user who ran the command also see its arguments',
     }),
   ),
 });

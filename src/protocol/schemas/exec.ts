@@ -18,7 +18,7 @@ export const CreateExecBodySchema = Closed({
   command: Type.Unsafe<readonly string[]>(
     Type.Array(Type.String(), {
       minItems: 1,
-      description: 'The program and its arguments. No shell interprets them',
+      description: 'The program and its arguments. They are not interpreted by a shell',
     }),
   ),
   instanceId: Type.Optional(Id),
@@ -29,32 +29,43 @@ export const CreatedExecSchema = Type.Object({
   id: Type.String(),
   instanceId: Type.String(),
   nodeId: Type.String(),
-  hasTerminal: Type.Boolean({ description: 'Only a container gets the requested terminal' }),
+  hasTerminal: Type.Boolean({
+    description: 'Whether the command has a terminal. Only a command in a container can get one',
+  }),
 });
 export type CreatedExec = Static<typeof CreatedExecSchema>;
 
 const STEP_FIELDS = {
   stdin: Type.Optional(
     Closed({
-      from: Offset('The number of bytes before these. What was accepted before is skipped'),
+      from: Offset(
+        'The position of these bytes in the input. Bytes that have already been accepted are skipped',
+      ),
       data: Base64,
       end: Type.Optional(Type.Boolean({ description: 'Closes stdin after these bytes' })),
     }),
   ),
-  outputFrom: Type.Optional(Offset('Confirms this many bytes of output, and asks for the next')),
+  outputFrom: Type.Optional(
+    Offset(
+      'Confirms that you have received this many bytes of output, and asks for the bytes that follow',
+    ),
+  ),
   terminal: Type.Optional(TerminalSizeSchema),
   close: Type.Optional(
-    Type.Boolean({ description: 'Kills the command if it still runs, and forgets it' }),
+    Type.Boolean({
+      description: 'Kills the command if it is still running, and discards its state',
+    }),
   ),
 };
 export const ContinueExecBodySchema = Closed({ instanceId: Id, ...STEP_FIELDS });
 export type ExecStep = Omit<Static<typeof ContinueExecBodySchema>, 'instanceId'>;
 
 export const ExecProgressSchema = Type.Object({
-  stdinBytes: Offset('How much input was accepted. Send the rest again'),
+  stdinBytes: Offset('How many bytes of input have been accepted. Send the remaining bytes again'),
   output: Type.Array(Type.Object({ stream: Type.Enum(['stdout', 'stderr']), data: Base64 })),
   exitCode: Type.Union([Type.Integer(), Type.Null()], {
-    description: 'Set once the command has exited, and all its output is confirmed',
+    description:
+      'The exit code. It is set once the command has exited and you have confirmed all of its output',
   }),
 });
 export type ExecProgress = Static<typeof ExecProgressSchema>;

@@ -10,7 +10,7 @@ const sinceOffset = Type.Optional(
   Type.Integer({
     minimum: 0,
     description:
-      'With `since`: the bytes before this position were left out because they are older. They are not lost',
+      'If the request has `since`, the bytes before this position were left out because they are older. You can still read them',
   }),
 );
 
@@ -29,20 +29,22 @@ export const LogPageSchema = Type.Object({
   nodeId: Type.Union([Type.String(), Type.Null()]),
   continues: Type.Optional(
     Type.Literal(true, {
-      description: 'The same attempt has written output before a wait, under an earlier epoch',
+      description:
+        'Set if this output continues an attempt that was suspended for a wait. The earlier output is under an earlier epoch',
     }),
   ),
   from: Type.Integer({
     description:
-      'The position of the first byte. If it is larger than requested, the bytes in between are lost',
+      'The position of the first byte. If this is larger than the position that you asked for, the bytes in between have been lost',
   }),
   sinceOffset,
   ...outputFields,
   missing: Type.Union([Type.String(), Type.Null()], {
-    description: 'Why a part of the output may be missing now, for people',
+    description: 'A readable explanation of why a part of the output may be missing at the moment',
   }),
   next: Type.Union([LogOffsetSchema, Type.Null()], {
-    description: 'Where to continue, or null if this was all and the task is finished',
+    description:
+      'The position of the next chunk, or null if the task has finished and there is no more output',
   }),
 });
 export type LogPage = Static<typeof LogPageSchema>;
@@ -68,13 +70,13 @@ export const LogQuerySchema = Query({
     minimum: 0,
     maximum: Number.MAX_SAFE_INTEGER,
     description:
-      'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt, or for a handler with steps the first',
+      'The epoch of the attempt to read, or 0 to begin with the first attempt. By default you get the latest attempt, or the first attempt if the handler uses steps',
   }),
   from: Type.Integer({
     minimum: -Number.MAX_SAFE_INTEGER,
     maximum: Number.MAX_SAFE_INTEGER,
     description:
-      'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
+      "How many bytes of the attempt's output to skip. A negative number counts back from the current end. Default: 0",
   }),
   since: Type.Integer({
     minimum: 0,

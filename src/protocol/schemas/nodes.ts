@@ -17,20 +17,27 @@ export const CapabilitiesSchema = Type.Object({
     Type.Record(Id, Type.Integer({ minimum: 1, maximum: 100_000 }), {
       maxProperties: 10_000,
       ...closed,
-      description: 'The most attempts at once, by handler',
+      description: 'The maximum number of concurrent attempts for each handler',
     }),
   ),
   variant: Type.Optional(
-    Type.String({ maxLength: 64, description: 'The same for workers that accept the same tasks' }),
+    Type.String({
+      maxLength: 64,
+      description: 'A value that is equal for workers that accept the same tasks',
+    }),
   ),
   firewall: Type.Optional(
-    Type.Boolean({ description: 'false if its container engine does not keep applications apart' }),
+    Type.Boolean({
+      description:
+        "This is false if the worker's container engine does not isolate the networks of different applications",
+    }),
   ),
   features: Type.Optional(
     Type.Unsafe<readonly string[]>(
       Type.Array(Type.String({ maxLength: 32 }), {
         maxItems: 64,
-        description: 'What its release can do that earlier ones cannot',
+        description:
+          'The features that this worker supports, and that workers of earlier releases may lack',
       }),
     ),
   ),
@@ -48,7 +55,7 @@ export const CapabilitiesSchema = Type.Object({
       }),
       {
         description:
-          'Static ports below 1024, and what containers may use. Missing: any, but no grants',
+          'The static ports below 1024 that services may use, and what containers may use. If a list is missing, everything of that kind is allowed, except that a missing list of grants allows none',
       },
     ),
   ),
@@ -58,7 +65,10 @@ const Amount = (description: string) => Type.Integer({ minimum: 0, maximum: 2 **
 const Disk = (description: string) =>
   Type.Optional(
     Type.Object(
-      { freeMiB: Amount('Available'), totalMiB: Amount('Used or available') },
+      {
+        freeMiB: Amount('Available'),
+        totalMiB: Amount('The sum of the used and the available space'),
+      },
       { description },
     ),
   );
@@ -66,18 +76,22 @@ const Disk = (description: string) =>
 export const NodeUsageSchema = Type.Unsafe<NodeUsage>(
   Type.Object(
     {
-      cpuMillis: Amount('Busy thousandths of a core, on average since the last measurement'),
-      totalCpuMillis: Amount('1000 for each core'),
-      memoryMiB: Amount('In use, without caches that the kernel can drop'),
-      totalMemoryMiB: Amount("Installed, or the container's limit"),
+      cpuMillis: Amount(
+        'The average CPU usage since the last measurement, in thousandths of a core',
+      ),
+      totalCpuMillis: Amount('The total CPU capacity, which is 1000 for each core'),
+      memoryMiB: Amount('The memory in use, not counting caches that the kernel can drop'),
+      totalMemoryMiB: Amount(
+        'The installed memory, or the memory limit if the worker runs in a container',
+      ),
       disks: Type.Object({
-        volumes: Disk('The disk of its volumes'),
-        images: Disk('The disk of its container engine'),
+        volumes: Disk("The disk that holds the node's volumes"),
+        images: Disk('The disk on which the container engine keeps its images'),
       }),
     },
     {
       description:
-        'What the machine uses, or the container that limits the worker, as the worker has last measured',
+        'The resource usage that the worker has last measured. It describes the whole machine, or the container if the worker is limited by one',
     },
   ),
 );
@@ -109,37 +123,48 @@ export const NodeViewSchema = Type.Object({
   prefetched: Type.Optional(
     Type.Integer({
       description:
-        'How many of its tasks are prefetched, and wait for a slot. They do not count in `used`. Missing if there are none',
+        'How many tasks have been prefetched, and are waiting for a slot on this node. They do not count in `used`. Missing if there are none',
     }),
   ),
-  stuckTasks: Type.Integer({ description: 'How many of its tasks run beyond their stop timeout' }),
+  stuckTasks: Type.Integer({
+    description: 'How many tasks on this node are still running after their stop timeout',
+  }),
   slowed: Type.Array(Type.String(), {
     description:
-      'The kinds of work that it starts only at intervals, if a node that fails them less often could run them',
+      'The kinds of work for which this node is slowed down. It starts such a task only at intervals, provided that a more reliable node could run the task',
   }),
   degraded: Type.Array(Type.String(), {
-    description: 'The kinds of work that it fails while other nodes complete them',
+    description: 'The kinds of work that fail on this node although they succeed on other nodes',
   }),
   failureRates: Type.Optional(
     Type.Array(
       Type.Object({
         work: Type.String(),
         share: Type.Number({
-          description: 'The share of its recent attempts that failed, from 0 to 1',
+          description:
+            'The share of the recent attempts on this node that have failed, from 0 to 1',
         }),
         peerShare: Nullable(
-          Type.Number({ description: 'The same for other nodes, if any has succeeded since' }),
+          Type.Number({
+            description:
+              'The share of attempts that fail on other nodes, if any attempt has succeeded there since the failures began',
+          }),
         ),
         lastFailedAt: Type.Number(),
-        lastError: Nullable(Type.String({ description: 'If this leader has seen one' })),
+        lastError: Nullable(
+          Type.String({ description: 'The most recent error, if the current leader has seen one' }),
+        ),
       }),
-      { description: 'The kinds of work that it fails so often that other nodes are preferred' },
+      {
+        description:
+          'The kinds of work that fail so often on this node that the scheduler prefers other nodes',
+      },
     ),
   ),
   recentFailures: Type.Optional(
     Type.Integer({
       description:
-        'Attempts that failed, timed out, were rejected or were lost here in the last 15 minutes. Only the leader knows, and a new one counts from zero',
+        'How many attempts on this node have failed, timed out, been rejected or been lost in the last 15 minutes. Only the leader counts them, and a new leader starts from zero',
     }),
   ),
   lastFailures: Type.Optional(
@@ -148,27 +173,47 @@ export const NodeViewSchema = Type.Object({
         taskId: Type.String(),
         queue: Type.String(),
         outcome: AttemptOutcomeSchema,
-        error: Nullable(Type.String({ description: 'One line, without the stack' })),
+        error: Nullable(
+          Type.String({ description: 'The error as a single line, without its stack' }),
+        ),
         at: Type.Number(),
       }),
-      { description: 'The last ten such attempts of any age, newest first. Not in lists' },
+      {
+        description:
+          'The last ten attempts that went wrong on this node, however old they are, with the newest first. Lists of nodes leave this field out',
+      },
     ),
   ),
   quarantine: Type.Optional(
     Type.Object(
       {
         taskId: Type.String(),
-        running: Type.Boolean({ description: 'false while it waits for the other jobs to end' }),
-        until: Type.Number({ description: 'When its quarantine ends at the latest' }),
+        running: Type.Boolean({
+          description: "This is false while the job is waiting for the node's other jobs to end",
+        }),
+        until: Type.Number({
+          description: "The latest time at which the job's quarantine will end",
+        }),
         idleSlots: Type.Number(),
       },
-      { description: 'A job that must run alone keeps slots of this node idle. Not in lists' },
+      {
+        description:
+          'Set if slots of this node are kept idle, because a quarantined job must run alone. Lists of nodes leave this field out',
+      },
     ),
   ),
-  drainDeadline: Type.Number({ description: 'When its remaining tasks will be stopped, or 0' }),
-  stopping: Type.Boolean({ description: 'Whether its worker is shutting down' }),
-  restarting: Type.Boolean({ description: 'Whether that shutdown leaves its containers running' }),
-  paused: Type.Boolean({ description: 'Whether its worker has asked for no new tasks' }),
+  drainDeadline: Type.Number({
+    description:
+      "When the drain will stop the node's remaining tasks, or 0 if there is no deadline",
+  }),
+  stopping: Type.Boolean({ description: "Whether the node's worker is shutting down" }),
+  restarting: Type.Boolean({
+    description:
+      'Whether the worker is shutting down and leaves its containers running for the next worker',
+  }),
+  paused: Type.Boolean({
+    description: "Whether the node's worker has asked not to be sent new tasks",
+  }),
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),

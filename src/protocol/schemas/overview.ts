@@ -17,7 +17,7 @@ export const ThroughputSchema = Type.Object(
     startAt: Type.Number({ description: 'The beginning of the first interval' }),
     completeSince: Type.Number({
       description:
-        'Earlier counts may be too low: the manager had not started, or over 250 queues were active and some were left out',
+        'The counts before this time may be too low. Either the manager was not running yet, or more than 250 queues were active and some of them were left out',
     }),
     succeeded: Counts,
     failed: Counts,
@@ -32,7 +32,10 @@ export const ThroughputSchema = Type.Object(
       ),
     ),
   },
-  { description: 'How many tasks finished in each interval, whatever the retention' },
+  {
+    description:
+      'How many tasks finished in each interval, including tasks that have since been deleted',
+  },
 );
 /**
  * How many tasks finished in each interval of `intervalMs`, from `startAt` (milliseconds since 1970) on.
@@ -45,13 +48,18 @@ export const QueueHistorySchema = Type.Object({
   intervalMs: Type.Integer(),
   startAt: Type.Number({ description: 'The beginning of the first interval' }),
   recordedSince: Type.Number({
-    description: 'When the leader began to record: at its last start or snapshot, not its election',
+    description:
+      'When the leader began to record these figures. That is when it last started or installed a snapshot, which may be before it was elected',
   }),
   backlog: Samples(
-    'The highest of the samples, which are 10 s apart. Null if the interval was not recorded: it ended before `recordedSince`, or over 250 queues were active and this one was left out',
+    'The largest backlog in the interval, from samples that are taken every 10 seconds. It is null if the interval was not recorded, because it ended before `recordedSince`, or because more than 250 queues were active and this queue was left out',
   ),
-  meanWaitMs: Samples('Of the attempts that were assigned. Null if none was, or not recorded'),
-  meanRunMs: Samples('Of the attempts that finished their task. Null if none did, or not recorded'),
+  meanWaitMs: Samples(
+    'The average wait of the attempts that were assigned in the interval. It is null if there were none, or if the interval was not recorded',
+  ),
+  meanRunMs: Samples(
+    'The average run time of the attempts that finished their task in the interval. It is null if there were none, or if the interval was not recorded',
+  ),
 });
 /**
  * The backlog, wait and run time of a queue in each interval of `intervalMs`, from `startAt` (milliseconds
@@ -62,16 +70,23 @@ export type QueueHistory = Static<typeof QueueHistorySchema>;
 const QueueSummarySchema = Type.Object({
   total: Type.Integer(),
   late: Type.Integer({
-    description: 'Queues in which a due task has waited for 30 s, or will because of a rate limit',
+    description:
+      'The queues in which a due task has waited for 30 seconds, or will wait that long because of a rate limit',
   }),
   pending: Type.Object(
     {
-      backlog: Type.Integer({ description: 'Due, in queues that are not paused' }),
-      paused: Type.Integer({ description: 'Due, in paused queues' }),
-      delayed: Type.Integer({ description: 'Before their start time, in backoff, or suspended' }),
-      blocked: Type.Integer({ description: 'Waiting for other tasks' }),
+      backlog: Type.Integer({ description: 'Tasks that are due, in queues that are not paused' }),
+      paused: Type.Integer({ description: 'Tasks that are due, but whose queue is paused' }),
+      delayed: Type.Integer({
+        description:
+          'Tasks that are waiting for their start time, are in a backoff, or are suspended',
+      }),
+      blocked: Type.Integer({ description: 'Tasks that are waiting for other tasks' }),
     },
-    { description: 'The pending tasks of all queues. Each counts once' },
+    {
+      description:
+        'The pending tasks of all queues. Each task is counted in exactly one of these fields',
+    },
   ),
   delayed: Type.Object(
     { scheduled: Type.Integer(), backoff: Type.Integer(), suspended: Type.Integer() },
@@ -81,13 +96,15 @@ const QueueSummarySchema = Type.Object({
     Type.Object(
       {
         total: Type.Integer(),
-        backoff: Type.Integer({ description: 'Those that are part of `delayed.backoff`' }),
+        backoff: Type.Integer({
+          description: 'How many of the retrying tasks are also counted in `delayed.backoff`',
+        }),
       },
       { description: 'The tasks that wait for the next try after a failed attempt or step' },
     ),
   ),
   listed: Type.Array(QueueViewSchema, {
-    description: 'The ten most urgent, the most urgent first',
+    description: 'The ten most urgent queues, in order of urgency',
   }),
 });
 export type QueueSummary = Static<typeof QueueSummarySchema>;
@@ -101,7 +118,8 @@ export const OverviewSchema = Type.Object({
   alerts: AlertsSchema,
   cluster: ClusterViewSchema,
   managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], {
-    description: 'As the leader knows them, or null if another manager responds',
+    description:
+      'The managers as the leader knows them, or null if the response comes from another manager',
   }),
   nodes: Type.Object(
     {
@@ -111,13 +129,17 @@ export const OverviewSchema = Type.Object({
       }),
       tasks: Counts,
       utilization: Type.Array(Type.Integer(), {
-        description: 'The highest usage of its cores, memory and slots, in per cent',
+        description:
+          'For each node, the usage of its cores, memory or slots in per cent, whichever is highest',
       }),
       degraded: Type.Optional(
-        Type.Array(Type.String(), { description: 'Not a column: the ids of the degraded nodes' }),
+        Type.Array(Type.String(), {
+          description:
+            'The ids of the degraded nodes. Unlike the other fields, this list does not have an entry for every node',
+        }),
       ),
     },
-    { description: 'Columns, in the order of the ids' },
+    { description: 'The nodes as parallel lists, which all have the same order as `ids`' },
   ),
   finished: ThroughputSchema,
   queues: QueueSummarySchema,
@@ -125,41 +147,53 @@ export const OverviewSchema = Type.Object({
 export type Overview = Static<typeof OverviewSchema>;
 
 const FailureCounts = Type.Array(Type.Object({ name: Type.String(), count: Type.Integer() }), {
-  description: 'Most failures first',
+  description: 'The counts are sorted so that the most failures come first',
 });
 
 /** Failed or retrying tasks with the same error, from one page. */
 export const ErrorGroupViewSchema = Type.Object({
-  fingerprint: Type.String({ description: 'Identifies the group, in every page' }),
+  fingerprint: Type.String({
+    description: 'Identifies the error group. A group has the same fingerprint on every page',
+  }),
   what: Type.String({ description: 'The handler, or the name of the program or image' }),
   kind: Type.Enum(['handler', 'exec', 'container', 'instance'], {
-    description: 'What the newest task ran, or `instance` if it belongs to a service',
+    description:
+      'What the newest task of the group ran, or `instance` if that task belongs to a service',
   }),
-  error: Type.String({ description: '`sample`, with … for numbers, ids and quoted values' }),
+  error: Type.String({
+    description: 'The text of `sample`, with numbers, ids and quoted values replaced by …',
+  }),
   sample: Type.String({ description: 'The newest error on one line' }),
   stack: Type.String({ description: 'The newest error with its causes and stacks' }),
   errors: ErrorChainSchema,
-  output: Type.String({ description: 'The last lines of the newest program' }),
-  code: Type.Union([Type.String(), Type.Number(), Type.Null()], {
-    description: 'The first code of the error or its causes, or a signal or exit code',
+  output: Type.String({
+    description: 'The last lines of output of the newest task, if it ran a program',
   }),
-  status: Type.Union([Type.Integer(), Type.Null()], { description: 'An HTTP or SMTP status' }),
+  code: Type.Union([Type.String(), Type.Number(), Type.Null()], {
+    description:
+      'The first code that the error or one of its causes has, or else the signal or exit code',
+  }),
+  status: Type.Union([Type.Integer(), Type.Null()], {
+    description: 'The HTTP or SMTP status of the error',
+  }),
   frame: Type.Union([Type.String(), Type.Null()], {
-    description: "The first frame in the user's code",
+    description: 'The first stack frame that is in your own code',
   }),
   count: Type.Integer(),
   firstSeenAt: Type.Number(),
   lastSeenAt: Type.Number(),
   queues: FailureCounts,
   nodes: FailureCounts,
-  ids: Type.Array(Type.String(), { description: 'All of them, newest first' }),
-  failedAt: Type.Array(Type.Number(), { description: 'When each of `ids` failed' }),
+  ids: Type.Array(Type.String(), {
+    description: 'The ids of all these failed tasks, newest first',
+  }),
+  failedAt: Type.Array(Type.Number(), { description: 'When each task in `ids` failed' }),
 });
 
 export const FailuresResponseSchema = Type.Object({
   groups: Type.Array(ErrorGroupViewSchema),
   cursor: Type.Union([Type.String(), Type.Null()]),
   lastScannedAt: Type.Union([Type.Number(), Type.Null()], {
-    description: 'The end of the last task that was checked for this page',
+    description: 'The time at which the last task that was checked for this page ended',
   }),
 });

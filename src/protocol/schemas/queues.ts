@@ -27,16 +27,19 @@ const BottleneckSchema = Type.Object(
       'nodeSlowed',
       'noSuchNode',
     ]),
-    detail: Type.String({ description: 'For people, such as "rate limit: 2 a second"' }),
+    detail: Type.String({
+      description: 'A readable description, such as "rate limit: 2 a second"',
+    }),
     quotaSpentUntil: Type.Optional(
       Type.Number({
-        description: 'With `rateLimit`: all starts of a long period are used until then',
+        description:
+          'If a rate limit with a long period has been used up, no task can start until this time. Only set with the code `rateLimit`',
       }),
     ),
   },
   {
     description:
-      'Its pause, postponement or halted groups, or else what holds back most of its backlog',
+      'What is holding the queue back. That is a pause, a postponement or halted groups if there are any, and otherwise the reason that applies to most of the backlog',
   },
 );
 export type Bottleneck = Static<typeof BottleneckSchema>;
@@ -44,47 +47,66 @@ export type Bottleneck = Static<typeof BottleneckSchema>;
 const QueueActivitySchema = Type.Object(
   {
     windowMs: Type.Integer({
-      description: 'How far back it counts: four to five minutes, or less if the record is shorter',
+      description:
+        'How far back these figures go. That is four to five minutes, or less if recording began more recently',
     }),
-    started: Type.Integer({ description: 'Attempts that were assigned' }),
+    started: Type.Integer({ description: 'How many attempts were assigned' }),
     ...byName(FINISHED_STATES, () => Type.Integer()),
-    perMinute: Type.Number({ description: 'Tasks that succeeded or failed, per minute' }),
+    perMinute: Type.Number({ description: 'How many tasks succeeded or failed per minute' }),
     failureRate: Nullable(
-      Type.Number({ description: 'failed / (succeeded + failed). Retried attempts do not count' }),
+      Type.Number({
+        description:
+          'The share of tasks that failed, which is failed / (succeeded + failed). An attempt that is followed by a retry does not count',
+      }),
     ),
     failedAttempts: Type.Optional(
       Type.Integer({
         description:
-          'Attempts that failed, timed out, were lost or were rejected, and failed tries of steps. Postponed ones do not count',
+          'How many attempts failed, timed out, were lost or were rejected, plus the failed tries of steps. Postponed attempts do not count',
       }),
     ),
     attemptFailureRate: Type.Optional(
       Nullable(
         Type.Number({
           description:
-            'failedAttempts as a share of themselves, the attempts that succeeded, and the retries of steps that succeeded',
+            'The share of attempts that failed. `failedAttempts` is divided by the sum of `failedAttempts`, the successful attempts and the successful retries of steps',
         }),
       ),
     ),
-    meanWaitMs: Nullable(Type.Integer({ description: 'From being due to being assigned' })),
+    meanWaitMs: Nullable(
+      Type.Integer({
+        description: 'The average time from when a task became due until it was assigned',
+      }),
+    ),
     maxWaitMs: Nullable(Type.Integer()),
   },
-  { description: 'What happened in the last minutes, whatever the retention' },
+  {
+    description:
+      'What happened in the queue in the last few minutes, including tasks that have since been deleted',
+  },
 );
 export type QueueActivityView = Static<typeof QueueActivitySchema>;
 
 export const QueueViewSchema = Type.Object({
   name: Type.String(),
   settings: Type.Unsafe<QueueSettings>(QUEUE_PATCH.viewSchema),
-  paused: Type.Boolean({ description: 'This queue or the whole cluster is paused' }),
-  postponedUntil: Nullable(Type.Number({ description: 'A handler has postponed it until then' })),
+  paused: Type.Boolean({ description: 'Whether this queue or the whole cluster is paused' }),
+  postponedUntil: Nullable(
+    Type.Number({
+      description: 'If a handler has postponed the queue, no task will start until this time',
+    }),
+  ),
   counts: ClusterViewSchema.properties.tasks,
   pendingReasons: Type.Object(
     byName(PENDING_REASONS, () => Type.Integer()),
-    { description: 'They add up to counts.pending' },
+    {
+      description:
+        'The number of pending tasks for each reason. These numbers add up to `counts.pending`',
+    },
   ),
   backlog: Type.Integer({
-    description: 'Pending tasks that are due: paused + limit + capacity + nodeSlowed + noSuchNode',
+    description:
+      'How many pending tasks are due. This is the sum of the reasons paused, limit, capacity, nodeSlowed and noSuchNode',
   }),
   retrying: Type.Optional(
     Type.Integer({
@@ -94,19 +116,23 @@ export const QueueViewSchema = Type.Object({
   ),
   delayed: Type.Optional(
     Type.Integer({
-      description: 'Tasks that wait for their start time or were postponed, without retrying ones',
+      description:
+        'How many tasks are waiting for their start time or were postponed. Retrying tasks are not included',
     }),
   ),
   failingSince: Type.Optional(
     Type.Number({
-      description: 'Only while nearly all of its attempts fail: when those failures began',
+      description:
+        'If nearly all attempts in the queue are failing, this is when the failures began',
     }),
   ),
   oldestDueAgeMs: Type.Integer({
-    description: 'The longest wait in the backlog, up to a second too high; 0 without a backlog',
+    description:
+      'How long the oldest task in the backlog has been waiting, or 0 if there is no backlog. The figure can be up to a second too high',
   }),
   groups: Type.Integer({
-    description: 'Groups with unfinished tasks, a postponement or a partly used rate limit',
+    description:
+      'How many groups have unfinished tasks, a postponement, or a rate limit that is partly used up',
   }),
   halted: Type.Optional(
     Type.Object(
@@ -116,7 +142,7 @@ export const QueueViewSchema = Type.Object({
           Type.Object({ group: Type.String(), taskId: Type.String(), failed: Type.Integer() }),
           {
             description:
-              'Up to 20 of them, each with the first of its failed tasks, and their number',
+              'Up to 20 of the halted groups, each with its first failed task and the number of its failed tasks',
           },
         ),
       },
@@ -143,14 +169,24 @@ export const GROUP_ORDERS = ['wait', 'backlog'] as const;
 export type GroupOrder = (typeof GROUP_ORDERS)[number];
 
 const GroupViewSchema = Type.Object({
-  name: Type.String({ description: 'Empty for the tasks of an ordered queue that have no group' }),
-  running: Type.Integer({ description: 'Its tasks that are running or assigned to a node' }),
-  pending: Type.Integer({ description: 'Its pending tasks, for any reason' }),
-  backlog: Type.Integer({ description: 'Its pending tasks that are due' }),
-  retrying: Type.Integer({ description: 'Its tasks that wait for a retry, as for a queue' }),
+  name: Type.String({
+    description:
+      'The name of the group. It is empty for the tasks of an ordered queue that have no group',
+  }),
+  running: Type.Integer({
+    description: "How many of the group's tasks are running or assigned to a node",
+  }),
+  pending: Type.Integer({
+    description: "How many of the group's tasks are pending, for any reason",
+  }),
+  backlog: Type.Integer({ description: "How many of the group's pending tasks are due" }),
+  retrying: Type.Integer({
+    description:
+      "How many of the group's tasks are waiting for a retry after a failed attempt or step",
+  }),
   oldestDueAgeMs: Type.Integer({
     description:
-      'The longest wait among up to 1000 tasks from the front of its backlog; 0 without a backlog',
+      "The longest wait among the first 1000 tasks of the group's backlog, or 0 if there is no backlog",
   }),
   bottleneck: Nullable(
     Type.Object(
@@ -168,23 +204,28 @@ const GroupViewSchema = Type.Object({
           ],
           {
             description:
-              'queue: a pause or limit of the whole queue. turn: only a free slot is missing. The others concern this group alone',
+              '`queue` means that the whole queue is paused or at a limit. `turn` means that the group is only waiting for a free slot. All other codes are about this group alone',
           },
         ),
         detail: Type.String({
-          description: 'For people, such as "concurrency limit: 2 at a time"',
+          description: 'A readable description, such as "concurrency limit: 2 at a time"',
         }),
         taskId: Type.Optional(
           Type.String({
-            description: 'With `ordered` and `halted`: the task that the others wait for',
+            description:
+              'The task that the rest of the group is waiting for. Only set with the codes `ordered` and `halted`',
           }),
         ),
       },
-      { description: 'What holds back its backlog. Null if it has no backlog and is not halted' },
+      {
+        description:
+          "What is holding back the group's backlog. It is null if the group has no backlog and is not halted",
+      },
     ),
   ),
   runningTasks: Type.Array(Type.Object({ id: Type.String(), since: Type.Number() }), {
-    description: 'Up to five of the tasks that occupy its limit, the longest running first',
+    description:
+      "Up to five of the tasks that count towards the group's limit, starting with the task that has run the longest",
   }),
 });
 /**
@@ -195,5 +236,8 @@ export type GroupView = Static<typeof GroupViewSchema>;
 
 export const GroupsResponseSchema = Type.Object({
   groups: Type.Array(GroupViewSchema),
-  total: Type.Integer({ description: 'The number of all groups of the queue, as in its `groups`' }),
+  total: Type.Integer({
+    description:
+      "How many groups the queue has in all. This is the same number as the queue's `groups`",
+  }),
 });

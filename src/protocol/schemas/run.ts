@@ -6,8 +6,12 @@ import { requestFields } from './options.js';
 
 const EncodedPayloadSchema = Type.Object(
   {
-    type: Type.Enum(['json', 'bytes'], { description: 'json: a JSON text in UTF-8' }),
-    encoding: Type.Enum(['identity', 'br'], { description: 'br: compressed with Brotli' }),
+    type: Type.Enum(['json', 'bytes'], {
+      description: 'The type of the data. `json` means a JSON text in UTF-8',
+    }),
+    encoding: Type.Enum(['identity', 'br'], {
+      description: 'How the data is compressed. `br` means Brotli',
+    }),
     length: Type.Integer({
       minimum: 0,
       maximum: Number.MAX_SAFE_INTEGER,
@@ -17,7 +21,7 @@ const EncodedPayloadSchema = Type.Object(
       pattern: '^[A-Za-z0-9+/]{43}=$',
       description: 'The SHA-256 of the bytes without compression, in base64',
     }),
-    data: Type.String({ description: 'In base64' }),
+    data: Type.String({ description: 'The data in base64' }),
   },
   { ...closed, description: 'Bytes, or compressed JSON' },
 );
@@ -26,7 +30,7 @@ export const PayloadSchema = Type.Union(
   [Type.String({ description: 'A JSON text' }), EncodedPayloadSchema],
   {
     description:
-      'An `input` or `value` in serialized form. Responses have JSON this way only with the header `x-quorate-payloads: 1`',
+      'An `input` or `value` in serialized form. A response only has JSON values in this form if the request has the header `x-quorate-payloads: 1`',
   },
 );
 
@@ -36,7 +40,8 @@ export const PAYLOAD_FIELDS = {
   payloadError: Type.Optional(
     Type.String({
       maxLength: 1000,
-      description: 'Set in a response if `payload` is not what it declares. Otherwise ignored',
+      description:
+        'Set in a response if `payload` does not match what it declares. This field is ignored in requests',
     }),
   ),
 };

@@ -31,7 +31,7 @@ export const TriggerScheduleBodySchema = Closed({
       pattern: ID_PATTERN,
       maxLength: 24,
       description:
-        "Ends the task's id, so that a repeated request submits no second task. Default: random",
+        "The last part of the new task's id. If you repeat the request with the same run id, no second task is submitted. Default: a random id",
     }),
   ),
 });
@@ -46,30 +46,36 @@ export const ScheduleViewSchema = Type.Object({
   at: TimeOrNull,
   timeZone: Type.Union([Type.String(), Type.Null()]),
   paused: Type.Boolean(),
-  canChange: Type.Boolean({ description: 'Whether the caller may change, pause and run it' }),
+  canChange: Type.Boolean({
+    description: 'Whether the caller may change, pause and run the schedule',
+  }),
   failing: Type.Boolean({
-    description: 'Its last task failed, or none has succeeded for more than three due times',
+    description:
+      "Whether the schedule's last task has failed, or no task has succeeded for more than three due times",
   }),
   lastSucceededAt: TimeOrNull,
   recentOutcomes: Type.Array(Type.Enum([...RUN_OUTCOMES]), {
-    description: 'How the last ten runs ended, or why they were skipped; newest last',
+    description: 'How the last ten runs ended, or why they were skipped. The newest run comes last',
   }),
-  waitingRuns: Type.Integer({ description: 'Missed runs that wait to run one after another' }),
+  waitingRuns: Type.Integer({
+    description: 'Runs that were missed, and that are now waiting to run one after another',
+  }),
   next: Type.Array(Type.Number(), {
     description:
-      'The next due times: five for a single schedule, one in a list. None if the schedule is paused or over',
+      'The next due times. You get five times for a single schedule, and one time in a list of schedules. There are none if the schedule is paused or has ended',
   }),
   lastDueAt: Type.Union([Type.Number(), Type.Null()], {
-    description: 'The last due time that submitted a task',
+    description: 'The last due time at which a task was submitted',
   }),
   lastTaskId: Type.Union([Type.String(), Type.Null()]),
-  submitted: Type.Integer({ description: 'How many tasks it has submitted' }),
+  submitted: Type.Integer({ description: 'How many tasks the schedule has submitted' }),
   skipped: Type.Integer({
-    description: 'Due times that got no task, without the missed ones',
+    description:
+      'How many due times were skipped without a task. Missed due times are counted separately',
   }),
   missedRuns: Type.Integer({
     description:
-      'Missed due times that were not caught up. Of a cron pattern, at most 200 due times are counted for each outage',
+      'How many due times were missed and not run afterwards. For a cron pattern, at most 200 due times are counted for each outage',
   }),
   createdAt: Type.Number(),
   revision: Type.Integer(),
@@ -77,7 +83,8 @@ export const ScheduleViewSchema = Type.Object({
     Type.Object(
       { tasks: Type.Array(Type.String()) },
       {
-        description: 'The names of its tasks, if it starts a workflow. `task` then stands for that',
+        description:
+          "If the schedule starts a workflow, these are the names of the workflow's tasks, and `task` describes the workflow as a whole",
       },
     ),
   ),

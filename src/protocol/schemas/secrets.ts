@@ -9,15 +9,25 @@ export const ApplicationSecretName = Type.String({ pattern: APPLICATION_SECRET_P
 export const SecretViewSchema = Type.Object({
   application: Type.String(),
   name: Type.String(),
-  version: Type.Integer({ description: 'The version that new work gets' }),
-  previousVersion: Nullable(Type.Integer({ description: 'The version that was current before' })),
-  storedVersions: Type.Array(Type.Integer(), {
-    description: 'Those whose values are kept. Empty after a restore without the recovery key',
+  version: Type.Integer({
+    description: 'The current version, which new tasks and new versions of services will get',
   }),
-  updatedAt: Type.Number({ description: 'Milliseconds since 1970' }),
-  usedBy: Type.Array(Type.String(), { description: 'What keeps it from being removed' }),
+  previousVersion: Nullable(
+    Type.Integer({ description: 'The version that was in use before the current version' }),
+  ),
+  storedVersions: Type.Array(Type.Integer(), {
+    description:
+      'The versions whose values are still stored. The list is empty after a restore without the recovery key',
+  }),
+  updatedAt: Type.Number({
+    description: 'When the secret was last changed, in milliseconds since 1970',
+  }),
+  usedBy: Type.Array(Type.String(), {
+    description: 'What uses the secret. A secret cannot be removed while it is in use',
+  }),
   outdatedServices: Type.Array(Type.String(), {
-    description: 'The services that have another version until their next apply or restart',
+    description:
+      'The services that use a different version of the secret, and will keep doing so until you apply or restart them',
   }),
 });
 /** A secret of an application. No response has its value. */
@@ -35,14 +45,17 @@ export const SetSecretsBodySchema = Closed({
       ...closed,
       maxProperties: MAX_SECRET_NAMES,
       writeOnly: true,
-      description: 'By name. Each is a text of at most 64 KiB, without NUL',
+      description:
+        'The values by name. Each value is a text of at most 64 KiB that contains no NUL character',
     }),
   ),
 });
 
 export const SetSecretsResultSchema = Type.Object({
   ...SecretsResponseSchema.properties,
-  changed: Type.Array(Type.String(), { description: 'The names that had another value, or none' }),
+  changed: Type.Array(Type.String(), {
+    description: 'The names of the secrets that are new or have a new value',
+  }),
   warnings: Type.Array(
     Type.Object({ code: Type.Enum(['secretsNotBackedUp']), text: Type.String() }),
   ),
@@ -54,6 +67,7 @@ export const RevertSecretBodySchema = Closed({
   version: Type.Integer({
     minimum: 1,
     maximum: Number.MAX_SAFE_INTEGER,
-    description: 'One of its storedVersions, usually its previousVersion',
+    description:
+      "The version to restore, which must be in the secret's `storedVersions`. Usually you want its `previousVersion`",
   }),
 });

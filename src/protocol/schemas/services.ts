@@ -62,7 +62,8 @@ export const ServiceDefinitionSchema = Optional(
     image: Type.String({
       minLength: 1,
       maxLength: MAX_IMAGE_CHARS,
-      description: 'Runs containers of this image. Without it, `command` is a program of the node',
+      description:
+        "The image from which the service's containers are created. Without an image, `command` runs as a program directly on the node",
     }),
     ...requestFields(INSTANCE_RUN_ROWS),
     ...requestFields(INSTANCE_ROWS),
@@ -74,7 +75,8 @@ export const ServiceDefinitionSchema = Optional(
         {
           maxProperties: 1024,
           ...closed,
-          description: 'Environment variables: texts, which may have references, or secrets',
+          description:
+            'Environment variables. Each value is either a secret or a text, and a text may contain references',
         },
       ),
     ),
@@ -82,39 +84,54 @@ export const ServiceDefinitionSchema = Optional(
       Closed({
         target: Type.String({
           maxLength: 1024,
-          description: 'Its path in the container or, for a program, below QUORATE_FILES_DIR',
+          description:
+            'The path of the file in the container. For a program, the path is below QUORATE_FILES_DIR',
         }),
-        content: Type.Optional(Type.String({ description: 'Its text, which may have references' })),
+        content: Type.Optional(
+          Type.String({ description: 'The text of the file, which may contain references' }),
+        ),
         secret: Type.Optional(SecretName),
         mode: Type.Optional(
           Type.String({
             maxLength: 16,
             description:
-              "Its permissions in octal digits, such as '0600'. Default: 0444, or 0400 for a program",
+              "The file's permissions in octal digits, such as '0600'. Default: 0444 in a container, and 0400 for a program",
           }),
         ),
         owner: Type.Optional(
           Type.String({
             maxLength: 129,
             description:
-              'USER or USER:GROUP, as numbers or as names in the image. Only for containers. Default: root',
+              "The file's owner as USER or USER:GROUP. Use numbers, or names that exist in the image. Only for containers. Default: root",
           }),
         ),
       }),
-      { maxItems: MAX_FILES, description: 'Read-only files, each with a content or a secret' },
+      {
+        maxItems: MAX_FILES,
+        description:
+          'Read-only files that each instance gets. Give each file either a `content` or a `secret`',
+      },
     ),
     command: Words('The program and its arguments, or the command of the container'),
-    replicas: Count(0, MAX_REPLICAS, 'How many instances. Default: as many as now, at first 1'),
+    replicas: Count(
+      0,
+      MAX_REPLICAS,
+      'How many instances to run. By default, a new service gets 1, and an existing service keeps its current number',
+    ),
     mode: Type.Enum(['replicated', 'global'], {
-      description: 'global: one instance on each matching node',
+      description: 'With `global`, the service runs one instance on each matching node',
     }),
     resources: Optional(
       {
-        cpu: Type.Number({ minimum: 0, maximum: 10_000, description: 'Cores, such as 0.5' }),
-        memory: Type.String({ maxLength: 32, description: 'A size, such as 256MiB' }),
-        slots: Count(0, 100_000, 'Default: 1'),
+        cpu: Type.Number({
+          minimum: 0,
+          maximum: 10_000,
+          description: 'The number of CPU cores, such as 0.5',
+        }),
+        memory: Type.String({ maxLength: 32, description: 'The amount of memory, such as 256MiB' }),
+        slots: Count(0, 100_000, 'How many slots an instance occupies. Default: 1'),
       },
-      'What each instance needs',
+      'The resources that each instance needs',
     ),
     ports: Type.Array(
       Type.Union([
@@ -127,7 +144,7 @@ export const ServiceDefinitionSchema = Optional(
           bind: Type.Optional(
             Type.Enum(['loopback', 'advertised', 'worker'], {
               description:
-                "Where a container's port opens: 127.0.0.1, the node's advertised address, or the worker's --bind-address (the default)",
+                "The address on which a container's port is published: 127.0.0.1, the node's advertised address, or the worker's --bind-address (the default)",
             }),
           ),
         }),
@@ -135,21 +152,27 @@ export const ServiceDefinitionSchema = Optional(
       {
         maxItems: MAX_PORTS,
         description:
-          'Unless a port is static, the worker picks a free one. http is QUORATE_PORT_HTTP',
+          "The service's ports by name. Unless a port is static, the worker picks a free port. An instance finds the number in a variable, such as QUORATE_PORT_HTTP for the port named http",
       },
     ),
     healthCheck: Optional(
       {
         http: Type.String({
           pattern: '^/[\\x21-\\x7e]{0,1023}$',
-          description: 'A path that must respond with a status from 200 to 399',
+          description: 'The path to request. The check passes if the status is from 200 to 399',
         }),
-        tcp: Type.Literal(true, { description: 'The port must accept a connection' }),
-        command: Words('Must end with exit code 0. Runs in the container, if there is one'),
-        disable: Type.Literal(true, { description: "No check, not even the image's" }),
+        tcp: Type.Literal(true, {
+          description: 'The check passes if the port accepts a connection',
+        }),
+        command: Words(
+          'A command that must exit with code 0. If the service has a container, the command runs inside it',
+        ),
+        disable: Type.Literal(true, {
+          description: "Turns off health checks, including the image's own check",
+        }),
         port: Type.Union([PortName, PortNumber], {
           description:
-            'A name from ports, or the number of a private port of the container. Default: the first TCP port',
+            'The port to check. Give a name from `ports`, or the number of a private port of the container. Default: the first TCP port',
         }),
         ...requestFields(CHECK_ROWS),
       },
@@ -163,7 +186,9 @@ export const ServiceDefinitionSchema = Optional(
     ),
     beforeRollout: Type.Object(
       {
-        command: Words("Runs in place of the service's command, with its image and environment"),
+        command: Words(
+          "The command to run instead of the service's command. It has the service's image and environment",
+        ),
         ...requestFields(BEFORE_ROLLOUT_ROWS),
       },
       { ...closed, description: SERVICE_ROWS.beforeRollout.description },
@@ -171,16 +196,20 @@ export const ServiceDefinitionSchema = Optional(
     updateGroup: Type.String({
       pattern: ID_PATTERN,
       description:
-        'The services of an application that have the same one are updated one at a time',
+        'Services of one application that have the same update group are updated one at a time',
     }),
-    spreadBy: { ...Label, description: 'A label of nodes, such as zone' } as typeof Label,
+    spreadBy: {
+      ...Label,
+      description: 'The node label over whose values the instances are spread, such as zone',
+    } as typeof Label,
     route: Type.Object(
       {
         host: Type.Optional(
           Type.String({
             pattern: ROUTE_HOST_PATTERN,
             maxLength: 253,
-            description: 'In lower case, such as shop.example',
+            description:
+              'The host name to route to this service, in lower case, such as shop.example',
           }),
         ),
         hosts: Type.Optional(
@@ -189,7 +218,7 @@ export const ServiceDefinitionSchema = Optional(
               minItems: 1,
               maxItems: MAX_ROUTE_HOSTS,
               description:
-                'Several hosts, instead of host. Each gets its own router, and so its own certificate',
+                'Several host names, which you can give instead of `host`. Each host gets its own router, and so its own certificate',
             }),
           ),
         ),
@@ -197,7 +226,8 @@ export const ServiceDefinitionSchema = Optional(
           Type.String({
             pattern: PATH_PREFIX_PATTERN,
             maxLength: 512,
-            description: 'Such as /api/',
+            description:
+              'Routes only the requests whose path begins with this prefix, such as /api/',
           }),
         ),
         rule: Type.Optional(
@@ -205,21 +235,25 @@ export const ServiceDefinitionSchema = Optional(
             minLength: 1,
             maxLength: 1024,
             description:
-              'A rule of Traefik, instead of host and pathPrefix. Not for a token that is limited to queues',
+              'A Traefik rule, which you can give instead of `host` and `pathPrefix`. A token that is limited to queues cannot set a rule',
           }),
         ),
         port: Type.Optional(PortName),
         entryPoints: Type.Optional(Names),
         middlewares: Type.Optional(Names),
         tls: Type.Optional(
-          Optional({ certResolver: Type.String({ maxLength: 128 }) }, 'Serves TLS'),
+          Optional(
+            { certResolver: Type.String({ maxLength: 128 }) },
+            'Makes Traefik serve this route over TLS',
+          ),
         ),
       },
-      { ...closed, description: 'A router for Traefik' },
+      { ...closed, description: 'Which requests Traefik sends to this service' },
     ),
     queue: Type.String({
       pattern: ID_PATTERN,
-      description: 'The queue of its instances, for the scopes of tokens. Default: its id',
+      description:
+        "The queue that the service belongs to, which decides which limited tokens have access. Default: the service's id",
     }),
   },
   'Programs or containers that are kept running',
@@ -247,7 +281,7 @@ export const ManifestSchema = Optional(
       Type.Array(ApplicationSecretName, {
         maxItems: MAX_SECRET_NAMES,
         description:
-          'The secrets that the cluster keeps for the application. Other names are files of workers',
+          'The secrets that the cluster stores for the application. If a service uses a secret that is not listed here, the value comes from a file on the worker',
       }),
     ),
     registries: Type.Record(
@@ -259,7 +293,8 @@ export const ManifestSchema = Optional(
       {
         ...closed,
         maxProperties: MAX_REGISTRIES,
-        description: 'The logins with which its images are pulled, by the host of their registry',
+        description:
+          "The logins for pulling the application's images, by the host name of the registry",
       },
     ),
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
@@ -293,7 +328,8 @@ const Warnings = Type.Optional(
       text: Type.String(),
     }),
     {
-      description: 'What works, but probably not as intended. Missing if there is nothing',
+      description:
+        'Warnings about settings that will work, but probably not as you intended. Missing if there are none',
     },
   ),
 );
@@ -303,21 +339,27 @@ const ChangeSchema = Type.Object({
   id: Type.String(),
   action: Type.Enum(['create', 'update', 'none', 'remove', 'keep'], {
     description:
-      'keep: it has left the file, and stays. A volume is created empty, when it is first needed',
+      'What happens to this item. `keep` means that the item is no longer in the file, but is not removed. A new volume is created empty when it is first needed',
   }),
-  fields: Differences('What differs'),
+  fields: Differences('The fields that differ'),
   replacesInstances: Type.Optional(Type.Boolean()),
   warnings: Warnings,
   notes: Type.Optional(
     Type.Array(
       Type.Object({ code: Type.Enum(['portPublic', 'tagNotChecked']), text: Type.String() }),
-      { description: 'What is good to know, and may be intended. Missing if there is nothing' },
+      {
+        description:
+          'Notes about effects that you should know of, and may well have intended. Missing if there are none',
+      },
     ),
   ),
   fit: Type.Optional(
     Type.Object(
       { fits: Type.Boolean(), detail: Type.String() },
-      { description: 'Whether the nodes can hold the service, once ordinary tasks have ended' },
+      {
+        description:
+          "Whether the service's instances fit on the nodes. Ordinary tasks are ignored, because they will end",
+      },
     ),
   ),
   version: Type.Optional(Type.Integer({ description: 'The version that is rolled out' })),
@@ -347,19 +389,25 @@ export const InstanceStatusSchema = Type.Object({
 
 const Ports = Type.Record(Type.String(), Type.Integer());
 const InstanceViewSchema = Type.Object({
-  id: Type.String({ description: 'The id of its task' }),
+  id: Type.String({ description: 'The id of the instance, which is also the id of its task' }),
   version: Type.Integer(),
   state: Type.Enum(INSTANCE_STATES),
   nodeId: Nullable(Type.String()),
   host: Nullable(Type.String()),
   ports: Ports,
   loopbackPorts: Type.Optional(
-    Type.Array(Type.String(), { description: 'The ports that are open at 127.0.0.1, not at host' }),
+    Type.Array(Type.String(), {
+      description: 'The ports that are published on 127.0.0.1 instead of `host`',
+    }),
   ),
-  message: Nullable(Type.String({ description: 'Why its last check failed' })),
-  restarts: Type.Integer({ description: 'How many instances in a row have failed in its place' }),
+  message: Nullable(Type.String({ description: "Why the instance's last health check failed" })),
+  restarts: Type.Integer({
+    description: "How many of this instance's predecessors have failed in a row",
+  }),
   createdAt: Type.Number(),
-  restartAt: Nullable(Type.Number({ description: 'When a failed instance is replaced' })),
+  restartAt: Nullable(
+    Type.Number({ description: 'If the instance has failed, this is when it will be replaced' }),
+  ),
 });
 /** One instance of a service. */
 export type InstanceView = Static<typeof InstanceViewSchema>;
@@ -378,16 +426,22 @@ const ServiceSummarySchema = Type.Object({
   queue: Type.String(),
   mode: Type.Enum(['replicated', 'global']),
   state: Type.Enum(['ready', 'updating', 'degraded', 'removing'], {
-    description: 'degraded: fewer instances are healthy than desired, outside of a rollout',
+    description:
+      'The state of the service. `degraded` means that fewer instances are healthy than desired, although no rollout is in progress',
   }),
   version: Type.Integer({ description: 'The version that instances should have' }),
   counts: Type.Object({
     desired: Type.Integer(),
     healthy: Type.Integer(),
-    available: Type.Integer({ description: 'Healthy for at least update.minHealthyTime' }),
-    updated: Type.Integer({ description: 'Healthy, and of the desired version' }),
+    available: Type.Integer({
+      description: 'How many instances have been healthy for at least `update.minHealthyTime`',
+    }),
+    updated: Type.Integer({
+      description: 'How many instances are healthy and have the desired version',
+    }),
     total: Type.Integer({
-      description: 'With those that wait, start or stop, but not those on lost nodes',
+      description:
+        'How many instances there are, including those that are waiting, starting or stopping. Instances on lost nodes do not count',
     }),
   }),
   blocked: Nullable(Type.String({ description: 'Why an instance cannot start, and what to do' })),
@@ -397,7 +451,8 @@ const ServiceSummarySchema = Type.Object({
     failures: Type.Integer(),
     secrets: Type.Optional(
       Type.Array(Type.String(), {
-        description: 'While it progresses: the secrets to which it gives a new value',
+        description:
+          'The secrets that get a new value in this rollout. Only set while the rollout is in progress',
       }),
     ),
     failure: Nullable(
@@ -406,7 +461,7 @@ const ServiceSummarySchema = Type.Object({
         instanceId: Nullable(
           Type.String({
             description:
-              'The instance or beforeRollout task; null if it has missed its progress deadline',
+              'The instance or `beforeRollout` task that has failed. It is null if the rollout has missed its progress deadline',
           }),
         ),
         output: Type.String(),
@@ -414,11 +469,16 @@ const ServiceSummarySchema = Type.Object({
     ),
   }),
   held: Type.Optional(
-    Type.Literal(true, { description: 'The rollout waits for dependsOn or beforeRollout' }),
+    Type.Literal(true, {
+      description: 'Set while the rollout is waiting for `dependsOn` or `beforeRollout`',
+    }),
   ),
   warnings: Warnings,
   beforeRolloutTaskId: Type.Optional(
-    Type.String({ description: 'The latest beforeRollout task, which may have been purged' }),
+    Type.String({
+      description:
+        'The id of the latest `beforeRollout` task. That task may have been deleted since',
+    }),
   ),
   failureCount: Type.Integer(),
   createdAt: Type.Number(),
@@ -435,16 +495,21 @@ export const ServiceViewSchema = Type.Object({
       number: Type.Integer(),
       createdAt: Type.Number(),
       runs: Type.String(),
-      changes: Differences('What differs from the version before it in this list'),
+      changes: Differences('How this version differs from the previous version in this list'),
       imageDigest: Type.Optional(
         Nullable(
-          Type.String({ description: 'For a container; null until it is pulled from a registry' }),
+          Type.String({
+            description:
+              "The digest of the container's image. It is null until the image has been pulled from a registry",
+          }),
         ),
       ),
     }),
   ),
   instances: Type.Array(InstanceViewSchema),
-  failures: Type.Array(Type.Object(FailureFields), { description: 'The latest, oldest first' }),
+  failures: Type.Array(Type.Object(FailureFields), {
+    description: 'The most recent failures of instances, oldest first',
+  }),
 });
 /** A service with its definition, instances and latest failures. */
 export type ServiceView = Static<typeof ServiceViewSchema>;
@@ -476,12 +541,16 @@ export const TraefikConfigSchema = Type.Object({
 });
 
 export const ScaleServiceBodySchema = Closed({
-  replicas: Count(0, MAX_REPLICAS, 'How many instances'),
+  replicas: Count(0, MAX_REPLICAS, 'How many instances to run'),
 });
 export const RestartServiceBodySchema = Closed({ requestId: RequestId });
 export const RollbackServiceBodySchema = Closed({
   version: Type.Optional(
-    Count(1, Number.MAX_SAFE_INTEGER, 'Default: the last other one that has served'),
+    Count(
+      1,
+      Number.MAX_SAFE_INTEGER,
+      'The version to return to. Default: the most recent version that has served, other than the current version',
+    ),
   ),
   requestId: RequestId,
 });

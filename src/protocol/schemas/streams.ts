@@ -30,17 +30,18 @@ const AssignedPort = Type.Object({
 /** What an assignment has only where it applies. */
 const OptionalFields = {
   prefetched: Type.Boolean({
-    description: 'It may start only in a free slot, and is released if that takes over 100 ms',
+    description:
+      'Set if the attempt is prefetched. The worker may start it only when a slot is free, and must release it if that takes more than 100 ms',
   }),
   slots: Type.Integer({
     description:
-      'For a worker with the feature `prefetch`: the slots that it uses, unless that is 1',
+      'How many slots the attempt occupies, unless that is 1. Only sent to workers with the feature `prefetch`',
   }),
   resources: ResourcesSchema,
   maxStepAttempts: Type.Integer(),
   pacesRetries: Type.Boolean({
     description:
-      'For a handler: a backoff with `totalDelay` ends only when rate limits and holds allow its try, and the timeout may rest until then',
+      'Only for handlers. If set, a backoff with `totalDelay` does not end until rate limits and holds allow the next try, and the worker may pause the timeout until then',
   }),
   rateLimits: Type.Array(
     Type.Object({
@@ -51,42 +52,57 @@ const OptionalFields = {
     }),
     {
       description:
-        'Already enforced by the cluster. A worker that was blocked can check them again',
+        'The rate limits that apply to the task. The cluster has already enforced them, but a worker that was blocked for a while can check them again',
     },
   ),
   devices: task.devices,
   secrets: task.secrets,
   secretValues: Type.Record(Type.String(), Type.String(), {
-    description: 'For each APPLICATION:NAME in secrets. A worker must not store or log them',
+    description:
+      'The value of each APPLICATION:NAME in `secrets`. A worker must not store or log these values',
   }),
   registryLogin: Type.Object(
     { registry: Type.String(), username: Type.String(), password: Type.String() },
-    { description: "The application's login for the registry of its image" },
+    { description: "The application's login for the registry from which the image is pulled" },
   ),
-  submittedAt: Type.Number({ description: 'Set for a handler' }),
-  queue: Type.String({ description: "For a handler, unless it is the handler's name" }),
+  submittedAt: Type.Number({ description: 'When the task was submitted. Only set for handlers' }),
+  queue: Type.String({
+    description:
+      "The task's queue. Only set for handlers, and left out if the queue has the handler's name",
+  }),
   group: Type.String(),
   labels: Type.Record(Type.String(), Type.String()),
   headers: task.headers,
   leaseDuration: Type.Integer({
-    description: 'Set if it is exclusive: it may run only under a lease of this many milliseconds',
+    description:
+      'Set if the task is exclusive. The attempt may then run only while the worker holds a lease, which lasts this many milliseconds',
   }),
   workflowId: Type.String(),
-  member: Type.String({ description: 'The name of it, or its array, in the workflow' }),
+  member: Type.String({
+    description:
+      "The name that the task has in its workflow. For an element of an array, this is the array's name",
+  }),
   parameters: Type.Record(Type.String(), Type.String(), {
-    description: 'For a handler. Those of a program or container are filled into its run',
+    description:
+      "The workflow's parameters for a handler. For a program or container, the parameters have already been filled into `run`",
   }),
   arrayIndex: Type.Integer(),
   arraySize: Type.Integer(),
   history: HistoryPageSchema,
-  stepKey: Type.String({ description: 'What the keys of its steps begin with. Default: taskId' }),
+  stepKey: Type.String({
+    description: "The prefix of the keys of the task's steps. Default: `taskId`",
+  }),
   backoff: task.backoff,
   hasResults: Type.Boolean({
-    description: 'The results of its dependencies are at /v1/nodes/{id}/results',
+    description:
+      "Set if the worker can read the results of the task's dependencies from /v1/nodes/{id}/results",
   }),
   dependencyTraces: Type.Object(
     { count: Type.Integer(), traceparents: Type.Array(Type.String()) },
-    { description: 'If it has a trace: how many dependencies it has, and the traces of some' },
+    {
+      description:
+        'How many dependencies the task has, and the traces of some of them. Only set if the task has a trace',
+    },
   ),
   instance: Type.Object(
     {
@@ -94,7 +110,10 @@ const OptionalFields = {
       version: Type.Integer(),
       ports: Type.Array(AssignedPort),
       allPorts: Type.Optional(
-        Type.Array(AssignedPort, { description: 'Replaces ports, which lacks those with bind' }),
+        Type.Array(AssignedPort, {
+          description:
+            'The complete list of ports. If it is set, use it instead of `ports`, which leaves out the ports that have `bind`',
+        }),
       ),
       healthCheck: Nullable(Type.Record(Type.String(), Type.Unknown())),
       healthyDeadline: Type.Integer(),
@@ -103,16 +122,20 @@ const OptionalFields = {
       dependsOn: Type.Optional(Type.Array(Type.String())),
       staticPorts: Type.Optional(Type.Array(Type.Integer())),
     },
-    { description: 'Set if it is an instance of a service. Durations are milliseconds' },
+    { description: 'Set if the task is an instance of a service. Durations are in milliseconds' },
   ),
-  application: Type.String({ description: 'The application of its service or schedule' }),
-  preflight: Type.Record(Type.String(), Type.Unknown(), {
-    description: 'The run of a service must only be prepared and checked, and never started',
+  application: Type.String({
+    description: "The application that the task's service or schedule belongs to",
   }),
-  imageDigest: Type.String({ description: 'The image of a preflight or of beforeRollout' }),
-  config: Type.Record(Type.String(), Type.Unknown(), {
+  preflight: Type.Record(Type.String(), Type.Unknown(), {
     description:
-      'For the run of a service: its files, references, and the secrets of its variables',
+      "Set if the task is a preflight. The worker must prepare and check the service's run, but never start it",
+  }),
+  imageDigest: Type.String({
+    description: 'The digest of the image that a preflight or a `beforeRollout` task must use',
+  }),
+  config: Type.Record(Type.String(), Type.Unknown(), {
+    description: 'The files, references and secret variables that belong to the run of a service',
   }),
   volumes: Type.Array(
     Type.Object({
@@ -127,7 +150,7 @@ const OptionalFields = {
 export const AssignmentSchema = Type.Object({
   taskId: Type.String(),
   epoch: Type.Integer({
-    description: 'Identifies the attempt in reports, and is its fencing token',
+    description: "Identifies the attempt in reports, and serves as the attempt's fencing token",
   }),
   attempt: Type.Integer(),
   run: AssignedRunSchema,
@@ -138,9 +161,14 @@ export const AssignmentSchema = Type.Object({
 export const StopRequestSchema = Type.Object({
   taskId: Type.String(),
   epoch: Type.Integer(),
-  reason: Type.String({ description: 'cancelled, timeout, deadline, drain or superseded' }),
+  reason: Type.String({
+    description: 'Why the attempt must stop: cancelled, timeout, deadline, drain or superseded',
+  }),
   unlessStarted: Type.Optional(
-    Type.Boolean({ description: 'For a prefetched attempt: if it has started, it runs on' }),
+    Type.Boolean({
+      description:
+        'Set for a prefetched attempt that should only be stopped if it has not started yet',
+    }),
   ),
 });
 
@@ -149,7 +177,8 @@ const assignments = Type.Array(AssignmentSchema);
 const stop = Type.Array(StopRequestSchema);
 const histories = Type.Optional(
   Type.Array(Type.Object({ epoch: Type.Integer(), length: Type.Integer() }), {
-    description: 'Attempts whose history may have grown, with its length',
+    description:
+      'The attempts whose history may have grown, each with the current length of its history',
   }),
 );
 

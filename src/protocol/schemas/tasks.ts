@@ -40,12 +40,17 @@ export const DependsOn = Type.Array(
     Closed({
       id: Id,
       on: Type.Optional(ConditionSchema),
-      results: Type.Optional(Type.Boolean({ description: 'false: its result is not passed on' })),
+      results: Type.Optional(
+        Type.Boolean({
+          description: 'With false, the result of this dependency is not passed to the task',
+        }),
+      ),
     }),
   ]),
   {
     maxItems: MAX_DEPENDENCIES,
-    description: 'Tasks, workflows or arrays that must end first. An id alone must succeed',
+    description:
+      'The tasks, workflows or arrays that must end before this task starts. If you give only an id, that dependency must succeed',
   },
 );
 export const DependencyViewSchema = Type.Object({
@@ -71,17 +76,21 @@ const ArraySchema = Type.Object(
     inputs: Type.Optional(
       Type.Unsafe<readonly unknown[]>(
         Type.Array(Type.Unknown(), {
-          description: "One for each element: a handler's input, or QUORATE_ARRAY_INPUT",
+          description:
+            'One input for each element. A handler gets it as its input, and a program gets it in QUORATE_ARRAY_INPUT',
         }),
       ),
     ),
     payloads: Type.Optional(
-      Type.Array(PayloadSchema, { description: "In place of a handler's inputs, serialized" }),
+      Type.Array(PayloadSchema, {
+        description:
+          'The inputs of a handler in serialized form, which you can give instead of `inputs`',
+      }),
     ),
     matrix: Type.Optional(
       ParameterMap(
         Type.Unsafe<readonly string[]>(Type.Array(ParameterValue, { maxItems: 256 })),
-        'Each combination of these values gives one element its parameters',
+        'The possible values of each parameter. The array gets one element for each combination',
       ),
     ),
     maxParallel: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 31 - 1 })),
@@ -89,7 +98,7 @@ const ArraySchema = Type.Object(
   {
     ...closed,
     description:
-      'Runs it as tasks ID:INDEX: for each index of from and to (both included), or of inputs, or of matrix',
+      'Runs the task many times, as an array of tasks with the ids ID:INDEX. There is one element for each index from `from` to `to` (inclusive), for each entry of `inputs`, or for each combination in `matrix`',
   },
 );
 
@@ -101,7 +110,10 @@ export const TaskRequestSchema = Closed({
   dependsOn: Type.Optional(DependsOn),
   array: Type.Optional(ArraySchema),
   failFast: Type.Optional(
-    Type.Boolean({ description: 'For an array or workflow: its first failure cancels the rest' }),
+    Type.Boolean({
+      description:
+        'When one task of the array or workflow fails, the remaining tasks are cancelled',
+    }),
   ),
 });
 /**
@@ -112,7 +124,11 @@ export type TaskRequest = Static<typeof TaskRequestSchema>;
 
 export const TaskUpdateSchema = Closed({
   priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
-  runAt: Type.Optional(Time('Replaces runAt, delay and the current backoff. `now`, or a time')),
+  runAt: Type.Optional(
+    Time(
+      "The new start time, or `now`. It replaces the task's `runAt`, its `delay` and any current backoff",
+    ),
+  ),
 });
 /** The changes of a pending task: its `priority`, its `runAt`, or both. */
 export type TaskUpdate = Static<typeof TaskUpdateSchema>;
@@ -123,21 +139,33 @@ export const AttemptOutcomeSchema = Type.Enum(ATTEMPT_OUTCOMES);
 
 const Position = Nullable(Type.Integer({ minimum: 0, maximum: 2 ** 31 - 1 }));
 const StackFrameSchema = Type.Object({
-  functionName: Type.String({ maxLength: 2048, description: 'Empty if it is anonymous' }),
+  functionName: Type.String({
+    maxLength: 2048,
+    description: 'The name of the function, or empty for an anonymous function',
+  }),
   file: Type.String({ maxLength: 2048 }),
   line: Position,
   column: Position,
-  isUser: Type.Boolean({ description: 'false for the runtime and for libraries' }),
+  isUser: Type.Boolean({
+    description: 'Whether the frame is in your own code, as opposed to the runtime or a library',
+  }),
 });
 const ErrorFields = {
   name: Type.String({ maxLength: 1024 }),
   message: Type.String({ maxLength: 8192 }),
   code: Type.Union([Type.String({ maxLength: 1024 }), Type.Number(), Type.Null()]),
   status: Type.Optional(
-    Type.Integer({ minimum: 100, maximum: 599, description: 'An HTTP or SMTP status' }),
+    Type.Integer({
+      minimum: 100,
+      maximum: 599,
+      description: 'The HTTP or SMTP status of the error',
+    }),
   ),
   frames: Type.Optional(
-    Type.Array(StackFrameSchema, { maxItems: 256, description: 'Innermost first' }),
+    Type.Array(StackFrameSchema, {
+      maxItems: 256,
+      description: 'The stack trace, with the innermost call first',
+    }),
   ),
 };
 export const ErrorChainSchema = Type.Unsafe<readonly SerializedError[]>(
@@ -147,11 +175,15 @@ export const ErrorChainSchema = Type.Unsafe<readonly SerializedError[]>(
       details: Type.Optional(
         Type.String({
           maxLength: MAX_ERROR_DETAILS_CHARS,
-          description: "For a child's error: its fields, as its parent's worker reads them",
+          description:
+            "The fields of a child task's error, in the form that the parent's worker reads",
         }),
       ),
       members: Type.Optional(
-        Type.Array(Type.Object(ErrorFields), { maxItems: 10, description: 'Of an AggregateError' }),
+        Type.Array(Type.Object(ErrorFields), {
+          maxItems: 10,
+          description: 'The errors that an AggregateError contains',
+        }),
       ),
     }),
     { maxItems: 10, description: 'The thrown error, followed by its chain of causes' },
@@ -227,23 +259,26 @@ export const ProgressSchema = Type.Object({
 const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
   Nullable(
     Type.Enum([...PENDING_REASONS], {
-      description: 'Why a pending task has not started. It changes without a new revision',
+      description:
+        "Why a pending task has not started. The reason can change while the task's revision stays the same",
     }),
   ),
 );
 
 const TaskKindSchema = Type.Enum(TASK_KINDS, {
   description:
-    'job: submitted work. workflow: a workflow or array as a whole. instance: a replica of a service. rollout: a preflight or the beforeRollout of a service',
+    "A `job` is work that was submitted. A `workflow` represents a whole workflow or array. An `instance` is a replica of a service. A `rollout` task is a service's preflight or `beforeRollout` task",
 });
 export const KindFilterSchema = Type.Optional(
-  Type.Enum(KIND_FILTERS, { description: 'Only tasks of this kind. Default: job' }),
+  Type.Enum(KIND_FILTERS, { description: 'Selects the tasks of this kind. Default: job' }),
 );
 
 export const PreemptorSchema = Nullable(
   Type.Object(
     { taskId: Type.String(), queue: Type.String(), serviceId: Nullable(Type.String()) },
-    { description: 'The task or replica that needed the room. null if the token may not see it' },
+    {
+      description: 'The task or replica that needed the room, or null if your token may not see it',
+    },
   ),
 );
 
@@ -257,11 +292,16 @@ export const TaskViewFields = {
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Nullable(Type.String()),
-  lostAttempts: Type.Integer({ description: 'Lost attempts that do not count for maxAttempts' }),
+  lostAttempts: Type.Integer({
+    description: 'How many attempts were lost. They do not count towards `maxAttempts`',
+  }),
   cancelRequested: Type.Boolean(),
-  deadlineMissed: Type.Boolean({ description: 'It is being stopped because of its deadline' }),
+  deadlineMissed: Type.Boolean({
+    description: 'Whether the task is being stopped because it has missed its deadline',
+  }),
   evicted: Type.Boolean({
-    description: 'It is being stopped because its node is drained, or it is preempted',
+    description:
+      'Whether the task is being stopped because of a drain of its node, or because of preemption',
   }),
   revocation: Nullable(
     Type.Object(
@@ -270,24 +310,33 @@ export const TaskViewFields = {
         reason: Nullable(Type.String()),
         nonRetryable: Type.Boolean(),
       },
-      { description: 'How its exclusive attempt will end, once its lease has run out' },
+      {
+        description:
+          'Set while an exclusive attempt has been given up, but its lease has not run out yet. It says how the attempt will end',
+      },
     ),
   ),
   rejections: Type.Unsafe<TaskStatus['rejections']>(
     Type.Array(Type.Object({ nodeId: Type.String(), variant: Nullable(Type.String()) }), {
-      description: 'The nodes that could not run it',
+      description: 'The nodes that were unable to run the task',
     }),
   ),
-  stuckAt: Type.Number({ description: 'Since when its code runs beyond its stop timeout, or 0' }),
+  stuckAt: Type.Number({
+    description:
+      "If the task's code is still running after its stop timeout, this is when that was noticed. Otherwise it is 0",
+  }),
   replacedBy: Nullable(
-    Type.String({ description: 'The task with the same unique key that cancelled it' }),
+    Type.String({
+      description:
+        'The newer task with the same unique key that has replaced and cancelled this task',
+    }),
   ),
   backoffUntil: Type.Number(),
   quarantinedUntil: Type.Number(),
   submittedAt: Type.Number(),
   retriedAt: Type.Number({
     description:
-      'When the finished task was retried. Its attempts are counted from then on. 0 if never',
+      'When the task was last retried after it had finished, or 0 if it never was. Only the attempts since then count',
   }),
   finishedAt: Nullable(Type.Number()),
   revision: Type.Integer(),
@@ -302,35 +351,55 @@ const TaskLinksSchema = Type.Partial(
     retrying: Type.Optional(
       Type.Object(
         {
-          step: Nullable(Type.String({ description: 'The step that has failed, if it was one' })),
+          step: Nullable(
+            Type.String({
+              description: 'The name of the step that has failed, if the failure was in a step',
+            }),
+          ),
           error: Type.String(),
           failedAt: Type.Number(),
         },
-        { description: 'Only while the task waits for a retry: its latest failure' },
+        {
+          description: "The task's latest failure. Only set while the task is waiting for a retry",
+        },
       ),
     ),
     dependsOn: Type.Array(DependencyViewSchema),
-    workflowId: Type.String({ description: 'The workflow or array to which it belongs' }),
-    parentId: Type.String({ description: 'For a workflow of children: the task that runs them' }),
-    serviceId: Type.String({
-      description: 'The service of which it is an instance, or the beforeRollout task',
+    workflowId: Type.String({ description: 'The workflow or array that the task belongs to' }),
+    parentId: Type.String({
+      description:
+        'If this workflow holds the children of a handler, this is the task that runs the handler',
     }),
-    scheduleId: Type.String({ description: 'The schedule of which it is a run' }),
+    serviceId: Type.String({
+      description:
+        'The service that the task belongs to, if the task is an instance or a `beforeRollout` task',
+    }),
+    scheduleId: Type.String({ description: 'The schedule that has submitted the task' }),
     canChange: Type.Boolean({
-      description: 'For a workflow or array: whether the caller may cancel and retry it',
+      description: 'Whether the caller may cancel and retry this workflow or array',
     }),
     preemption: Type.Object(
       {
         by: PreemptorSchema,
         epoch: Type.Integer({ description: 'The attempt that was told to stop' }),
         count: Type.Integer({
-          description: 'How often it was preempted. After 3 times it is safe',
+          description:
+            'How often the task has been preempted. After 3 times, it will not be preempted again',
         }),
       },
-      { description: 'The last time that it was stopped to make room, if it ever was' },
+      {
+        description:
+          'The last time that the task was stopped to make room for other work, if that has ever happened',
+      },
     ),
-    causedBy: Type.String({ description: 'The root cause, if it ended because of another task' }),
-    joined: Type.String({ description: 'The holder of its unique key, whose end it shares' }),
+    causedBy: Type.String({
+      description:
+        'If the task has ended because of another task, this is the task that was the root cause',
+    }),
+    joined: Type.String({
+      description:
+        "The task that held this task's unique key. This task ends in the same way as that task",
+    }),
   }),
 );
 /**
@@ -354,7 +423,8 @@ export const RetriedTaskSchema = Type.Unsafe<RetriedTask>(
     ...ALL_VIEW_FIELDS,
     dependents: Type.Optional(
       Type.Array(Type.String(), {
-        description: 'Up to 1000 tasks that had ended because of it, or of its root cause',
+        description:
+          'Up to 1000 tasks that had ended because of this task, or because of the same root cause',
       }),
     ),
   }),
@@ -364,16 +434,20 @@ export const CheckpointName = Type.String({ minLength: 1, maxLength: MAX_CHECKPO
 const CheckpointViewSchema = Type.Object({
   kind: Type.Enum(VIEW_KINDS, {
     description:
-      'failure: a step that has failed for good. backoff: a failed try of a step, and the wait for the next. wait: for the signal with this name. value: set by `setCheckpoint`. signal: one that no wait has taken',
+      'The kind of entry. A `failure` is a step that has failed for good. A `backoff` is a failed try of a step, with the wait for the next try. A `wait` waits for the signal with this name. A `value` was set with `setCheckpoint`. A `signal` has arrived, but no wait has taken it yet',
   }),
   name: Type.String(),
   createdAt: Type.Number(),
   until: Nullable(Type.Number({ description: 'When a sleep or wait ends at the latest' })),
-  endedAt: Nullable(Type.Number({ description: 'null while it is awaited' })),
+  endedAt: Nullable(
+    Type.Number({
+      description: 'When the entry ended, or null while the handler is still waiting for it',
+    }),
+  ),
   workflowId: Nullable(Type.String({ description: 'The workflow that holds the children' })),
   tries: Nullable(Type.Integer({ description: 'How often a step has been tried so far' })),
   elapsedMs: Type.Integer({
-    description: 'How long the body of a step ran before `createdAt`. Otherwise 0',
+    description: 'For a step, how long its body ran before `createdAt`. For other kinds, this is 0',
   }),
   error: Nullable(Type.String({ description: 'Why a step, a wait or the children have failed' })),
   value: Type.Unknown(),
@@ -387,7 +461,7 @@ export const CheckpointsSchema = Type.Object({
     description: 'The newest 100 waits that have not ended',
   }),
   steps: Type.Integer({ description: 'How many steps have finished' }),
-  cursor: Nullable(Type.String({ description: 'For the page before this one' })),
+  cursor: Nullable(Type.String({ description: 'The cursor for the page before this page' })),
 });
 export const SignalBodySchema = Closed({
   name: CheckpointName,
@@ -397,26 +471,34 @@ export const SignalBodySchema = Closed({
 });
 
 export const BulkProgressSchema = Type.Object({
-  isSearching: Type.Boolean({ description: 'The search has not ended, so `total` may still grow' }),
+  isSearching: Type.Boolean({
+    description: 'Whether the search is still going on, in which case `total` may still grow',
+  }),
   found: Type.Record(Type.String(), Type.Integer(), {
-    description: 'What the latest search has found: jobs by state, and other tasks by kind',
+    description:
+      'What the latest search has found. Jobs are counted by state, and other tasks by kind',
   }),
   total: Type.Integer({ description: 'How many tasks are selected' }),
-  changed: Type.Integer({ description: 'How many were cancelled or retried, in all calls so far' }),
+  changed: Type.Integer({
+    description: 'How many tasks have been cancelled or retried in all calls so far',
+  }),
   rejectedCount: Type.Integer(),
   rejected: Type.Array(
     Type.Object({ id: Type.String(), code: Type.String(), detail: Type.String() }),
     { description: 'The first 100 tasks that could not be changed' },
   ),
   cursor: Nullable(
-    Type.String({ description: 'Repeat the request with it. null when nothing is left' }),
+    Type.String({
+      description:
+        'Repeat the request with this cursor to continue. It is null when nothing is left to do',
+    }),
   ),
 });
 /** How far a cancel or retry by filter has come. */
 export type BulkProgress = Static<typeof BulkProgressSchema>;
 
 export const PurgeBodySchema = Closed({
-  olderThan: Duration('olderThan', 'The minimum time since the tasks finished'),
+  olderThan: Duration('olderThan', 'Deletes only the tasks that finished at least this long ago'),
   kind: KindFilterSchema,
   queue: Type.Optional(Id),
   state: Type.Optional(Type.Enum(['succeeded', 'failed', 'cancelled'])),
@@ -435,42 +517,65 @@ export const ExplanationSchema = Type.Object({
   pendingReason: PendingReasonSchema,
   waitsFor: Type.Optional(
     Type.Array(Type.String(), {
-      description: 'The chain of tasks for which it waits: the first nine, and the last',
+      description:
+        'The chain of tasks that this task is waiting for. Of a long chain, you get the first nine tasks and the last task',
     }),
   ),
   facts: Type.Array(Type.String(), {
-    description: 'position, competing, reservation and recentWaits as sentences',
+    description:
+      'The information in `position`, `competing`, `reservation` and `recentWaits`, written as sentences',
   }),
   position: Nullable(
     Type.Integer({
       description:
-        'From 1, among the due tasks of its queue that could use the same nodes. If several groups take turns, it is an estimate. null unless it is due and has such nodes',
+        "The task's position, starting at 1, among the due tasks of its queue that could use the same nodes. If several groups take turns, this is an estimate. It is null if the task is not due, or if no node could run it",
     }),
   ),
   competing: Type.Array(
     Type.Object({
-      queue: Nullable(Type.String({ description: 'null for the sum of all beyond the first ten' })),
+      queue: Nullable(
+        Type.String({
+          description:
+            'The name of the queue. After the first ten queues, one entry with null sums up all the others',
+        }),
+      ),
       running: Type.Integer(),
       pending: Type.Integer(),
-      maxPriority: Nullable(Type.Integer({ description: 'The highest among the pending tasks' })),
+      maxPriority: Nullable(
+        Type.Integer({ description: 'The highest priority among the pending tasks' }),
+      ),
     }),
-    { description: 'The other tasks that use, or wait for, the nodes that could run it' },
+    {
+      description:
+        'The other tasks that are using, or waiting for, the nodes that could run this task',
+    },
   ),
   reservation: Nullable(
     Type.Object(
       {
         nodeId: Type.String(),
-        taskId: Nullable(Type.String({ description: 'null if the caller may not see the task' })),
+        taskId: Nullable(
+          Type.String({
+            description:
+              'The task for which the node is reserved, or null if the caller may not see that task',
+          }),
+        ),
         kind: TaskKindSchema,
         priority: Type.Integer(),
       },
-      { description: 'Its own reservation, or else one that keeps it off a node' },
+      {
+        description:
+          "The task's own reservation of a node. If it has none, this is another task's reservation that keeps this task off a node",
+      },
     ),
   ),
   recentWaits: Nullable(
     Type.Object(
       { count: Type.Integer(), meanMs: Type.Number(), maxMs: Type.Number() },
-      { description: 'How long the attempts of its queue waited in the last five minutes' },
+      {
+        description:
+          "How long attempts in the task's queue have waited during the last five minutes",
+      },
     ),
   ),
   nodes: Type.Array(

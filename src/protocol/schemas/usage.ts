@@ -20,10 +20,10 @@ export const AttemptUsageSchema = Type.Unsafe<AttemptUsage>(
 );
 
 const FIGURES = {
-  cpuMillis: Figure('Busy thousandths of a core, on average over the last few seconds'),
-  cpuLimitMillis: Figure('The CPU limit. Null without a limit'),
+  cpuMillis: Figure('The average CPU usage over the last few seconds, in thousandths of a core'),
+  cpuLimitMillis: Figure('The CPU limit, or null if there is no limit'),
   memoryMiB: Figure('Memory in use, without inactive cached files, as in `docker stats`'),
-  memoryLimitMiB: Figure('The memory limit. Null without a limit'),
+  memoryLimitMiB: Figure('The memory limit, or null if there is no limit'),
 };
 
 export const TaskUsageSchema = Type.Object({
@@ -42,7 +42,7 @@ export const TaskUsageSchema = Type.Object({
   measuredAt: Figure('When the leader got the figures, in milliseconds since 1970'),
   memoryHistory: Type.Array(Type.Object({ at: Type.Integer(), memoryMiB: Type.Integer() }), {
     description:
-      'Only for an instance of a service: up to 32 earlier figures, oldest first. They begin at its start, or when the leader took over',
+      'Up to 32 earlier measurements, oldest first. They go back no further than the start of the instance, or the election of the leader. Only instances of services have this field',
   }),
 });
 /**
@@ -53,18 +53,23 @@ export type TaskUsage = Static<typeof TaskUsageSchema>;
 
 export const ServiceUsageSchema = Type.Object({
   id: Type.String(),
-  instances: Type.Integer({ description: 'How many of its instances run' }),
-  measured: Type.Integer({ description: 'How many of those have figures' }),
+  instances: Type.Integer({ description: "How many of the service's instances are running" }),
+  measured: Type.Integer({ description: 'How many of the running instances have been measured' }),
   ...FIGURES,
 });
 /** The sums over the measured instances of a service. All figures are null if none is measured. */
 export type ServiceUsage = Static<typeof ServiceUsageSchema>;
 
 export const UsageSchema = Type.Object({
-  tasks: Type.Array(TaskUsageSchema, { description: 'Those without figures come last' }),
-  total: Type.Integer({ description: 'How many running tasks match, also beyond `limit`' }),
+  tasks: Type.Array(TaskUsageSchema, {
+    description: 'The running tasks. Tasks that have not been measured come last',
+  }),
+  total: Type.Integer({
+    description: 'How many running tasks match, including those that `limit` has cut off',
+  }),
   services: Type.Array(ServiceUsageSchema, {
-    description: 'The sums over the matching instances of each service, also beyond `limit`',
+    description:
+      'For each service, the sums over its matching instances, including those that `limit` has cut off',
   }),
 });
 /** The running tasks that use the most memory or CPU, and the sums for each service. */
@@ -75,7 +80,15 @@ export const UsageQuerySchema = Query({
   serviceId: Id,
   queue: Id,
   nodeId: Id,
-  kind: Type.Enum(['job', 'instance'], { description: 'Default: all kinds' }),
-  order: Type.Enum(['memory', 'cpu'], { description: 'The highest first. Default: memory' }),
-  limit: Type.Integer({ minimum: 0, maximum: 1000, description: 'Default: 100' }),
+  kind: Type.Enum(['job', 'instance'], {
+    description: 'Selects the tasks of this kind. Default: all kinds',
+  }),
+  order: Type.Enum(['memory', 'cpu'], {
+    description: 'The figure to sort by, with the highest value first. Default: memory',
+  }),
+  limit: Type.Integer({
+    minimum: 0,
+    maximum: 1000,
+    description: 'The maximum number of tasks to return. Default: 100',
+  }),
 });

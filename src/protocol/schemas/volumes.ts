@@ -11,11 +11,14 @@ export const VolumeRefSchema = Type.Object({
       minimum: 0,
       maximum: Number.MAX_SAFE_INTEGER,
       description:
-        'Rises to an odd number before a writer starts, and to an even one after the last',
+        'A counter that identifies outdated copies. It rises to an odd number before a writer starts, and to an even number when the last writer has ended',
     }),
   ),
   cluster: Type.Optional(
-    Type.String({ maxLength: 256, description: 'The `originId` with which it is marked' }),
+    Type.String({
+      maxLength: 256,
+      description: 'The `originId` of the cluster that has marked this volume as its own',
+    }),
   ),
 });
 
@@ -24,7 +27,7 @@ export const VolumeLeftoverSchema = Type.Object({
   error: Nullable(
     Type.String({
       maxLength: MAX_LEFTOVER_ERROR_CHARS,
-      description: 'Why it could not be removed; null while it is being removed',
+      description: 'Why the data could not be removed, or null while the removal is in progress',
     }),
   ),
 });
@@ -32,10 +35,12 @@ export const VolumeLeftoverSchema = Type.Object({
 export const VolumeDeletionSchema = Type.Object({
   data: Type.Enum(['removed', 'pending', 'left'], {
     description:
-      'removed: the worker has removed the files. pending: it has not confirmed that yet. left: it could not remove them',
+      'What has happened to the files. `removed` means that the worker has removed them, `pending` that the worker has not confirmed this yet, and `left` that the worker could not remove them',
   }),
   detail: Nullable(
-    Type.String({ description: 'Where the files are and what to do, unless they are removed' }),
+    Type.String({
+      description: 'If the files have not been removed, this says where they are and what to do',
+    }),
   ),
 });
 /** What has become of the files of a deleted volume. */
@@ -48,15 +53,24 @@ export const DeleteVolumeResponseSchema = Type.Object({
 export const VolumeViewSchema = Type.Object({
   name: Type.String(),
   application: Application,
-  nodeId: Type.String({ description: 'The node that has its data' }),
+  nodeId: Type.String({ description: "The node that has the volume's data" }),
   state: Type.Enum(['creating', 'ready', 'unavailable', 'missing', 'outdated'], {
     description:
-      'unavailable: its node is lost, draining or removed. missing: its worker does not have it. outdated: its worker has an older copy',
+      'The state of the volume. It is `unavailable` if its node is lost, draining or removed, `missing` if the worker does not have the volume, and `outdated` if the worker has an older copy',
   }),
-  problem: Nullable(Type.String({ description: 'Why nothing can start on it, and what to do' })),
-  createdAt: Type.Number({ description: 'Milliseconds since 1970' }),
+  problem: Nullable(
+    Type.String({
+      description: 'Why nothing that uses the volume can start, and what to do about it',
+    }),
+  ),
+  createdAt: Type.Number({
+    description: 'When the volume was created, in milliseconds since 1970',
+  }),
   usedBy: Type.Optional(
-    Type.Array(Type.String(), { description: 'What keeps it from being deleted. Not in lists' }),
+    Type.Array(Type.String(), {
+      description:
+        'What uses the volume. A volume cannot be deleted while it is in use. Lists of volumes leave this field out',
+    }),
   ),
 });
 /** A directory of one node that outlives the tasks which mount it. */

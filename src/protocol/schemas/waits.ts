@@ -6,7 +6,8 @@ import { TaskViewSchema } from './tasks.js';
 const Key = Type.Integer({
   minimum: 0,
   maximum: Number.MAX_SAFE_INTEGER,
-  description: 'Identifies a wait. The caller chooses it, and never uses it for another',
+  description:
+    'Identifies a wait. The caller chooses the key, and must never reuse it for another wait',
 });
 
 const WaitRequestSchema = Closed({
@@ -16,10 +17,15 @@ const WaitRequestSchema = Closed({
   progressAfter: Type.Optional(
     Type.Integer({
       minimum: 0,
-      description: 'A revision of the task. Progress after it makes the wait ready, too',
+      description:
+        'A revision of the task. The wait also becomes ready if the task reports progress after this revision',
     }),
   ),
-  immediate: Type.Optional(Type.Boolean({ description: 'It is ready in any state of the task' })),
+  immediate: Type.Optional(
+    Type.Boolean({
+      description: 'Makes the wait ready immediately, whatever state the task is in',
+    }),
+  ),
 });
 /** A wait for one task. It is ready when the task is finished or missing. */
 export type WaitRequest = Static<typeof WaitRequestSchema>;
@@ -28,7 +34,8 @@ export const WaitsBodySchema = Closed({
   set: Type.Optional(
     Type.String({
       maxLength: 64,
-      description: 'From an earlier response. Without it, a new set is returned at once',
+      description:
+        'The id of the set, from an earlier response. If you leave it out, a new set is created and returned immediately',
     }),
   ),
   add: Type.Optional(Type.Array(WaitRequestSchema, { maxItems: MAX_ADDED_WAITS })),
@@ -47,6 +54,6 @@ export const WaitsResponseSchema = Type.Object({
   set: Type.String(),
   results: Type.Array(WaitResultSchema, {
     description:
-      'The waits of `add` that were refused and, with `wait`, a page of those that are ready. A ready wait is returned until it is removed',
+      'The waits in `add` that were refused. If the request has `wait`, this also has a page of the waits that are ready. A ready wait is returned again and again until you remove it',
   }),
 });

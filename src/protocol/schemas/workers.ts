@@ -182,7 +182,10 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
         isPostponed: Type.Optional(Type.Boolean()),
         children: Type.Optional(Type.Array(ChildSchema, { maxItems: MAX_CHILDREN })),
       }),
-      { maxItems: MAX_WRITE_ENTRIES, description: 'Only the last may be of the kind `children`' },
+      {
+        maxItems: MAX_WRITE_ENTRIES,
+        description: 'The entries to append. Only the last entry may be of the kind `children`',
+      },
     ),
     values: ValuesSchema,
   }),
@@ -190,7 +193,7 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
 
 export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
   Type.Object({
-    length: Type.Integer({ description: 'How many entries the task has' }),
+    length: Type.Integer({ description: "How many entries the task's history has" }),
     valueCount: Type.Integer({ description: 'How many checkpoint values the task has' }),
     entries: Type.Array(
       Type.Object({

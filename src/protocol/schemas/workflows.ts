@@ -18,7 +18,8 @@ export const WorkflowTaskRequestSchema = Closed({
   ...TaskRequestSchema.properties,
   id: Type.String({
     pattern: '^[A-Za-z0-9][A-Za-z0-9._-]{0,125}$',
-    description: 'Its name within the workflow, without a colon. Its task id is WORKFLOW:NAME',
+    description:
+      "The task's name within the workflow, which must not contain a colon. The task's id will be WORKFLOW:NAME",
   }),
 });
 
@@ -27,14 +28,15 @@ export const WorkflowDefinitionSchema = Closed({
   tasks: Type.Array(WorkflowTaskRequestSchema, {
     minItems: 1,
     maxItems: MAX_WORKFLOW_TASKS,
-    description: 'In any order. `dependsOn` names other tasks of the workflow, or earlier tasks',
+    description:
+      'The tasks of the workflow, in any order. `dependsOn` can name other tasks of this workflow, or tasks that were submitted earlier',
   }),
   dependsOn: Type.Optional(DependsOn),
   labels: Type.Optional(Labels),
   parameters: Type.Optional(
     ParameterMap(
       Nullable(ParameterValue),
-      'Values that all its tasks get. null marks one that must be given, and is rejected',
+      'Values that all tasks of the workflow receive. Use null to mark a parameter that must be filled in: the workflow is rejected while any value is null',
     ),
   ),
   unique: TaskRequestSchema.properties.unique,
@@ -71,10 +73,18 @@ export const WorkflowViewSchema = Type.Object({
   parent: Type.Optional(
     Nullable(Type.String({ description: 'The workflow that contains this array' })),
   ),
-  size: Type.Integer({ description: 'The number of its tasks. An array in it counts as one' }),
-  counts: Type.Object(Counts, { description: 'They add up to `size`, whatever the retention' }),
+  size: Type.Integer({
+    description:
+      'The number of tasks in the workflow. An array inside the workflow counts as one task',
+  }),
+  counts: Type.Object(Counts, {
+    description:
+      'The number of tasks in each state. The counts include deleted tasks, so they always add up to `size`',
+  }),
   array: Nullable(Type.Object({ from: Count, to: Count, maxParallel: Nullable(Count) })),
-  allowedFailures: Type.Integer({ description: 'How many of the failed tasks may fail' }),
+  allowedFailures: Type.Integer({
+    description: 'How many of the failed tasks were allowed to fail',
+  }),
   failFast: Type.Boolean(),
   uniqueKey: Nullable(Type.String()),
   dependsOn: Type.Array(DependencyViewSchema),
@@ -83,13 +93,18 @@ export const WorkflowViewSchema = Type.Object({
   cancelRequested: Type.Boolean(),
   canChange: Type.Optional(
     Type.Boolean({
-      description: 'Whether the caller may cancel and retry it. Only when it is read by its id',
+      description:
+        'Whether the caller may cancel and retry the workflow. Only set when you get the workflow by its id',
     }),
   ),
   causedBy: CausedBy,
   error: Nullable(Type.String()),
-  notRetried: Type.Integer({ description: 'How many tasks its last retry could not run again' }),
-  scheduleId: Type.Optional(Type.String({ description: 'The schedule of which it is a run' })),
+  notRetried: Type.Integer({
+    description: "How many tasks the workflow's last retry was unable to run again",
+  }),
+  scheduleId: Type.Optional(
+    Type.String({ description: 'The schedule that has submitted the workflow' }),
+  ),
   submittedBy: Type.String(),
   submittedAt: Type.Number(),
   finishedAt: TimeOrNull,
@@ -101,7 +116,9 @@ export type WorkflowView = Static<typeof WorkflowViewSchema>;
 
 export const SubmittedWorkflowSchema = Type.Object({
   ...WorkflowViewSchema.properties,
-  existing: Type.Boolean({ description: 'It was submitted before' }),
+  existing: Type.Boolean({
+    description: 'Whether the workflow had already been submitted before this request',
+  }),
 });
 /** A workflow after its submit. `existing` means that it was submitted before. */
 export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;
@@ -112,24 +129,40 @@ const PendingReason = (description: string) =>
 /** A task of a workflow with its edges, without input and result. */
 export const WorkflowTaskSchema = Type.Object({
   id: Type.String(),
-  state: Type.Union([TaskStateSchema, Type.Null()], { description: 'null if it was purged' }),
-  pendingReason: PendingReason('Why it is pending. An array has none'),
-  retrying: Type.Optional(Type.Literal(true, { description: 'It waits for a retry' })),
-  skipped: Type.Boolean({ description: 'It is `cancelled`, as there was no need to run it' }),
-  allowed: Type.Boolean({ description: 'It has failed, and `allowFailure` covers that' }),
-  joined: Nullable(Type.String({ description: 'The holder of its key, whose end it shares' })),
+  state: Type.Union([TaskStateSchema, Type.Null()], {
+    description: 'The state of the task, or null if the task has been deleted',
+  }),
+  pendingReason: PendingReason('Why the task is pending. An array has no pending reason'),
+  retrying: Type.Optional(
+    Type.Literal(true, { description: 'Whether the task is waiting for a retry' }),
+  ),
+  skipped: Type.Boolean({
+    description:
+      'Whether the task was skipped because there was no need to run it. Its state is then `cancelled`',
+  }),
+  allowed: Type.Boolean({
+    description: 'Whether the task has failed, but was allowed to by `allowFailure`',
+  }),
+  joined: Nullable(
+    Type.String({
+      description:
+        "The task that held this task's unique key. This task ends in the same way as that task",
+    }),
+  ),
   isArray: Type.Boolean(),
   matrix: Type.Optional(
-    Type.Record(Type.String(), Type.String(), { description: "Its values of the array's matrix" }),
+    Type.Record(Type.String(), Type.String(), {
+      description: "The values from the array's matrix that this element has",
+    }),
   ),
   queue: Nullable(Type.String()),
   handler: Nullable(Type.String()),
   dependsOn: Type.Array(DependencyViewSchema),
   causedBy: CausedBy,
-  error: Nullable(Type.String({ description: 'The first 200 characters of its error' })),
+  error: Nullable(Type.String({ description: "The first 200 characters of the task's error" })),
   attempt: Type.Integer(),
   nodeId: Nullable(Type.String()),
-  startedAt: Nullable(Type.Number({ description: 'Of its last attempt' })),
+  startedAt: Nullable(Type.Number({ description: "When the task's last attempt started" })),
   finishedAt: TimeOrNull,
 });
 /**
@@ -138,24 +171,54 @@ export const WorkflowTaskSchema = Type.Object({
 export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
 
 const WorkflowStageSchema = Type.Object({
-  id: Type.String({ description: 'Of its task or array, or of the first task of a group' }),
-  lastId: Type.String({ description: 'Of the last task of a group; otherwise `id`' }),
+  id: Type.String({
+    description:
+      "The id of the stage's task or array. If the stage is a group of tasks, this is the id of the first task",
+  }),
+  lastId: Type.String({
+    description:
+      'The id of the last task if the stage is a group of tasks, and otherwise the same as `id`',
+  }),
   type: Type.Enum(['task', 'array', 'group']),
-  handler: Nullable(Type.String({ description: 'If all its tasks have the same' })),
-  size: Type.Integer({ description: 'The number of its tasks. An array in a group counts as one' }),
-  counts: Type.Object({ ...Counts, purged: Count }, { description: 'They add up to `size`' }),
-  dependsOn: Type.Array(DependencyViewSchema, { description: 'Earlier stages of the graph' }),
-  pendingReason: PendingReason('If all its unfinished tasks have the same. An array has none'),
+  handler: Nullable(
+    Type.String({ description: 'The handler, if all tasks of the stage have the same handler' }),
+  ),
+  size: Type.Integer({
+    description: 'The number of tasks in the stage. An array inside a group counts as one task',
+  }),
+  counts: Type.Object(
+    { ...Counts, purged: Count },
+    { description: 'The number of tasks in each state. The counts add up to `size`' },
+  ),
+  dependsOn: Type.Array(DependencyViewSchema, {
+    description: 'The earlier stages of the graph that this stage depends on',
+  }),
+  pendingReason: PendingReason(
+    'The pending reason, if all unfinished tasks of the stage have the same reason. An array has no pending reason',
+  ),
   retrying: Type.Optional(
-    Type.Literal(true, { description: 'All its unfinished tasks wait for a retry' }),
+    Type.Literal(true, {
+      description: 'Whether all unfinished tasks of the stage are waiting for a retry',
+    }),
   ),
   failedTask: Nullable(
-    Type.String({ description: 'Its first task that has failed, and not because of another' }),
+    Type.String({
+      description:
+        'The first task of the stage that has failed by itself, and not because of another task',
+    }),
   ),
   readyAt: Nullable(
-    Type.Number({ description: 'Since when no other stage holds back its first task' }),
+    Type.Number({
+      description:
+        "The time since which the stage's first task has not had to wait for any other stage",
+    }),
   ),
-  startedAt: Nullable(Type.Number({ description: 'Of a task, the start of its last attempt' })),
+  startedAt: Nullable(
+    Type.Number({
+      description:
+        'When the stage started. For a single task, this is the start of its last attempt',
+    }),
+  ),
   finishedAt: TimeOrNull,
 });
 /** A task, an array, or a group of tasks in a workflow's graph. Times are milliseconds since 1970. */
@@ -163,9 +226,9 @@ export type WorkflowStage = Static<typeof WorkflowStageSchema>;
 
 export const WorkflowGraphSchema = Type.Object({
   stages: Type.Array(WorkflowStageSchema, {
-    description: 'At most 60, each after its dependencies',
+    description: 'At most 60 stages. Each stage comes after its dependencies',
   }),
-  at: Type.Number({ description: 'When it was computed' }),
+  at: Type.Number({ description: 'When this summary was computed' }),
 });
 /** A workflow of any size as a few stages, in which fan-outs and long chains are collapsed. */
 export type WorkflowGraph = Static<typeof WorkflowGraphSchema>;
@@ -192,7 +255,9 @@ export const WorkflowTasksResponseSchema = Type.Object({
 });
 export const ResultsResponseSchema = Type.Object({
   results: Type.Array(DependencyResultSchema),
-  failedChildren: Type.Optional(Type.Integer({ description: 'As in the query' })),
+  failedChildren: Type.Optional(
+    Type.Integer({ description: 'The same value as `failedChildren` in the query' }),
+  ),
   cursor: Cursor,
 });
 export type ResultsPage = Static<typeof ResultsResponseSchema>;

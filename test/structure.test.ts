@@ -23,8 +23,10 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/protocol': ['src/cluster', 'src/model'],
   'src/scheduler': ['src/cluster', 'src/model', 'src/protocol'],
   'src/metrics': [],
-  'src/client': ['src/protocol', 'src/cluster', 'src/model', 'system', 'src/shared'],
+  'src/backups': ['src/protocol', 'src/model', 'src/shared'],
+  'src/client': ['src/backups', 'src/protocol', 'src/cluster', 'src/model', 'system', 'src/shared'],
   'src/worker': [
+    'src/backups',
     'storage/files.ts',
     'src/client',
     'src/metrics',
@@ -35,6 +37,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/manager': [
+    'src/backups',
     'src/client',
     'src/metrics',
     'src/scheduler',
@@ -64,6 +67,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/installer': [
+    'src/backups',
     'src/terminal',
     'src/manager',
     'src/client',
@@ -75,6 +79,7 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/cli': [
+    'src/backups',
     'src/installer',
     'src/terminal',
     'src/agent',
@@ -158,6 +163,8 @@ const ONE_IMPORTER: Record<string, string> = {
   dockerode: 'src/worker/executors/docker/client.ts',
   croner: 'src/manager/cron/next-run.ts',
   'temporal-polyfill': 'src/manager/cron/next-run.ts',
+  '@aws-sdk/client-s3': 'src/backups/s3.ts',
+  'age-encryption': 'src/backups/age-thread.ts',
   yaml: 'src/terminal/yaml.ts',
 };
 
@@ -388,6 +395,7 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/dashboard/main.tsx',
     'src/worker/executors/handler/handler-thread.ts',
     'src/worker/connection/connection-thread.ts',
+    'src/backups/age-thread.ts',
     'examples/counter.ts',
   ];
   const read = new Set(

@@ -39,6 +39,7 @@ const PROGRAMS = {
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
   path.endsWith('.pl'),
 );
+const AGE_THREAD = 'backups/age-thread.js';
 /** Each thread of a worker is a JSON string, which an application's bundler takes along. */
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
 
@@ -52,6 +53,8 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
+  // The store for backups always gets its credentials from us, and never from SSO or an instance's role.
+  'node_modules/@aws-sdk/credential-provider-node/dist-cjs/index.js': `exports.defaultProvider = () => () => { ${ABSENT} };`,
   [TABLE]: read(TABLE)
     .replace(/^const require = .*$/m, '')
     .replace('./wide-text.js', './wide-text.cjs'),
@@ -59,6 +62,10 @@ const REPLACED: Record<string, string> = {
     import { dirname } from 'node:path';
     export const packageRoot = () => dirname(dirname(__dirname));
     export const packageVersion = () => '${version}';`,
+  'dist/src/backups/assets.js': `
+    import { Worker } from 'node:worker_threads';
+    export const startAgeThread = (options) =>
+      new Worker(require('./${toAssetFile(AGE_THREAD)}'), { ...options, eval: true });`,
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
@@ -160,9 +167,9 @@ for (const [name, path] of Object.entries(ENTRIES)) {
   );
 }
 
-for (const path of THREADS) {
+for (const path of [...THREADS.map((path) => `worker/${path}`), AGE_THREAD]) {
   const [chunk] = await bundle({
-    input: `dist/src/worker/${path}`,
+    input: `dist/src/${path}`,
     write: false,
     output: { codeSplitting: false },
   });

@@ -206,6 +206,42 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The file that you applied, or a restart or rollback, needs a secret that has no value. Nothing was changed',
     'Give the secret a value with `quorate secrets set`',
   ],
+  storeNotSet: [
+    'api',
+    'The cluster has no store for backups, or a restore without the recovery key has left the store without credentials',
+    'Set the store with `quorate backup store set`, as [backup.md](../operations/backup.md) describes',
+  ],
+  storeUnreachable: [
+    'api',
+    'The store for backups did not respond, or responded with a server error',
+    'Check the endpoint, the network and the state of the store',
+  ],
+  storeAccessDenied: [
+    'api',
+    'The store for backups has rejected the access key, or the key lacks a permission. An independent copy of a cluster also gets this error if it tries to change the store of the original',
+    'The message says which part of the key is wrong, or which permission is missing',
+  ],
+  storeMisconfigured: [
+    'api',
+    'The bucket, the region, the endpoint or a clock is wrong',
+    'The message says which of them to correct',
+  ],
+  backupNotFound: [
+    'api',
+    'The store has no such backup',
+    'Check the bucket and the prefix, and look for the id with `quorate backup list`',
+  ],
+  backupAmbiguous: [
+    'api',
+    'The prefix holds the backups of several clusters',
+    'Choose one of the clusters that the message lists, or name a backup by its id',
+  ],
+  backupDamaged: ['api', 'The backup is truncated or corrupted', 'Use another backup'],
+  recoveryKeyWrong: [
+    'api',
+    'The recovery key is missing, or does not belong to the backup or the cluster',
+    'For a backup, use the key that was current when the backup was made. If the key of a running cluster is lost, create a new key with `quorate backup key`',
+  ],
   secretConflict: [
     'api',
     'The secret is in use, the secret has no such version, or the secrets would take too much space',
@@ -487,7 +523,6 @@ export const ERRORS: Record<CliCode, Entry> = {
     'A bug: a controller of the leader threw an error',
     'Follow the [runbook](../operations/runbook.md#a-controller-fails), and report the bug',
   ],
-  backupDamaged: ['startup', 'The backup is truncated or corrupted', 'Use another backup'],
   clusterExists: [
     'startup',
     'The directory was prepared by `quorate init`, but a manager in `--initial-cluster` already belongs to a cluster',
@@ -522,10 +557,5 @@ export const ERRORS: Record<CliCode, Entry> = {
     'startup',
     'The backup has a format that this release cannot read',
     'Restore the backup with the release that made it',
-  ],
-  recoveryKeyWrong: [
-    'startup',
-    'The recovery key does not belong to the backup',
-    'Use the key that was current when the backup was made',
   ],
 };

@@ -1,0 +1,124 @@
+import pLimit from 'p-limit';
+import type { BackupManifest, BackupName, BackupRef, StoredBackup } from '../model/backup.js';
+import { QuorateError } from '../protocol/errors.js';
+import { compareNewestFirst, type ObjectKind, parseKey, toKey } from './layout.js';
+import { type ObjectStore, readText } from './object-store.js';
+
+const MAX_MANIFEST_BYTES = 64 << 10;
+const PARALLEL_READS = 8;
+
+/** A backup or the remains of an upload, with the size of each object that the store has of it. */
+export interface BackupObjects {
+  readonly name: BackupName;
+  readonly sizes: { [Kind in ObjectKind]?: number };
+}
+
+/** Groups the objects in a folder by their backup, newest first. */
+export async function listObjects(store: ObjectStore, folder: string): Promise<BackupObjects[]> {
+  const byManifest = new Map<string, BackupObjects>();
+  for await (const { key, bytes } of store.list(folder)) {
+    const parsed = parseKey(key);
+    if (parsed === null) continue;
+    const manifestKey = toKey(parsed.name, 'json');
+    const objects = byManifest.get(manifestKey) ?? { name: parsed.name, sizes: {} };
+    objects.sizes[parsed.kind] = bytes;
+    byManifest.set(manifestKey, objects);
+  }
+  return [...byManifest.values()].sort((a, b) => compareNewestFirst(a.name, b.name));
+}
+
+/** Lists the backups of one cluster or of all clusters, newest first. Reads no manifest. */
+export async function listBackups(store: ObjectStore, clusterId?: string): Promise<BackupRef[]> {
+  const all = await listObjects(store, clusterId === undefined ? '' : `${clusterId}/`);
+  return all
+    .filter(({ sizes }) => sizes.json !== undefined)
+    .map(({ name, sizes }) => ({ ...name, bytes: sizes.age ?? null }));
+}
+
+/** Reads the manifests of these backups. */
+export function describeBackups(
+  store: ObjectStore,
+  refs: readonly BackupRef[],
+): Promise<StoredBackup[]> {
+  const limit = pLimit(PARALLEL_READS);
+  return Promise.all(refs.map((ref) => limit(() => describeBackup(store, ref)))).finally(
+    limit.clearQueue,
+  );
+}
+
+export async function describeBackup(store: ObjectStore, ref: BackupRef): Promise<StoredBackup> {
+  const manifest = parseManifest(await readText(store, toKey(ref, 'json'), MAX_MANIFEST_BYTES));
+  if (manifest === null || manifest.id !== ref.id)
+    return { ...ref, recipient: null, sha256: null, damage: 'its manifest is unreadable' };
+  const { recipient, sha256, bytes } = manifest;
+  const fault =
+    ref.bytes === null ? 'its data is missing' : `it has ${ref.bytes} bytes instead of ${bytes}`;
+  return { ...ref, recipient, sha256, damage: ref.bytes === bytes ? null : fault };
+}
+
+function parseManifest(text: string | null): BackupManifest | null {
+  try {
+    const manifest = JSON.parse(text ?? '') as BackupManifest;
+    const { format, bytes, sha256, recipient } = manifest;
+    const isValid =
+      format === 1 &&
+      Number.isInteger(bytes) &&
+      /^[0-9a-f]{64}$/.test(sha256) &&
+      /^age1[a-z0-9]{58}$/.test(recipient);
+    return isValid ? manifest : null;
+  } catch {
+    return null;
+  }
+}
+
+export interface BackupChoice {
+  /** By default, the newest backup is chosen. */
+  readonly id?: string | undefined;
+  /** Needed if the backups belong to several clusters, unless `id` is given. */
+  readonly clusterId?: string | undefined;
+  /** The name of a volume. By default, a backup of the cluster's state is chosen. */
+  readonly volume?: string | undefined;
+}
+
+/**
+ * Chooses from the result of `listBackups`. The newest backup is returned even if it is damaged,
+ * because only the user may decide to lose more data. Throws a QuorateError with the code
+ * backupNotFound or backupAmbiguous.
+ */
+export function chooseBackup(
+  refs: readonly BackupRef[],
+  { id, clusterId, volume }: BackupChoice = {},
+): BackupRef {
+  const candidates = refs.filter(
+    (ref) =>
+      (clusterId === undefined || ref.source.clusterId === clusterId) &&
+      (id === undefined ? ref.source.volume?.name === volume : ref.id === id),
+  );
+  const [newest] = candidates;
+  if (newest === undefined) {
+    const what = [
+      id ?? (volume && `of the volume ${volume}`),
+      clusterId && `of the cluster ${clusterId}`,
+    ];
+    throw new QuorateError(
+      'backupNotFound',
+      `${['the store has no backup', ...what].filter(Boolean).join(' ')}. Check the bucket and the prefix, and see quorate backup list`,
+    );
+  }
+  const clusters = new Map<string, BackupRef>();
+  for (const ref of candidates.toReversed()) clusters.set(ref.source.clusterId, ref);
+  if (clusters.size === 1) return newest;
+  const choices = Array.from(
+    clusters,
+    ([id, { createdAt }]) => `${id} (last backup ${new Date(createdAt).toISOString()})`,
+  );
+  throw new QuorateError(
+    'backupAmbiguous',
+    `the store has backups of ${clusters.size} clusters: ${choices.join(', ')}. Choose a cluster or a backup by its id`,
+  );
+}
+
+/** The manifest goes first, so an interrupted deletion leaves nothing that looks like a backup. */
+export async function deleteBackup(store: ObjectStore, backup: BackupName): Promise<void> {
+  for (const kind of ['json', 'age', 'upload'] as const) await store.delete(toKey(backup, kind));
+}

@@ -1,0 +1,57 @@
+import { createHash } from 'node:crypto';
+import type { StoredBackup } from '../model/backup.js';
+import { AgeError, decrypt } from './age.js';
+import { backupDamaged } from './errors.js';
+import { findKey, toAgeIdentity } from './keys.js';
+import { toKey } from './layout.js';
+import type { ObjectStore } from './object-store.js';
+
+/** Yields the data of a backup as it is stored. */
+export async function* readEncrypted(
+  store: ObjectStore,
+  backup: StoredBackup,
+): AsyncIterable<Uint8Array> {
+  const body = await store.get(toKey(backup, 'age'));
+  if (body === null) throw backupDamaged(backup, 'its data is missing');
+  yield* body;
+}
+
+/** Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest. */
+export async function* checkDigest(
+  backup: StoredBackup,
+  encrypted: AsyncIterable<Uint8Array>,
+): AsyncIterable<Uint8Array> {
+  if (backup.damage !== null) throw backupDamaged(backup, backup.damage);
+  const sha256 = createHash('sha256');
+  for await (const chunk of encrypted) {
+    sha256.update(chunk);
+    yield chunk;
+  }
+  if (sha256.digest('hex') !== backup.sha256)
+    throw backupDamaged(backup, 'its SHA-256 differs from that in its manifest');
+}
+
+/**
+ * Yields the decrypted data of a backup. The data must not be used before the iterator has ended.
+ * Throws a QuorateError with the code recoveryKeyWrong or backupDamaged, or the error of `encrypted`.
+ */
+export async function* decryptBackup(
+  backup: StoredBackup,
+  encrypted: AsyncIterable<Uint8Array>,
+  keys: readonly string[],
+): AsyncIterable<Uint8Array> {
+  const identity = toAgeIdentity(findKey(backup, keys));
+  try {
+    yield* decrypt(checkDigest(backup, encrypted), identity);
+  } catch (error) {
+    if (!(error instanceof AgeError)) throw error;
+    throw backupDamaged(backup, `it cannot be decrypted (${error.message})`);
+  }
+}
+
+/** Downloads a backup from the store, and decrypts it as `decryptBackup` does. */
+export const readBackup = (
+  store: ObjectStore,
+  backup: StoredBackup,
+  keys: readonly string[],
+): AsyncIterable<Uint8Array> => decryptBackup(backup, readEncrypted(store, backup), keys);

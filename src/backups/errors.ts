@@ -1,0 +1,8 @@
+import type { BackupName } from '../model/backup.js';
+import { QuorateError } from '../protocol/errors.js';
+
+export const backupDamaged = ({ id }: BackupName, reason: string): QuorateError =>
+  new QuorateError(
+    'backupDamaged',
+    `the backup ${id} is damaged: ${reason}. Choose another backup from quorate backup list, and name it by its id`,
+  );

@@ -1,0 +1,73 @@
+/*
+ * The keys of the objects, below the prefix of the store's address:
+ *
+ *   CLUSTER/TIMELINE/state/ID.age               the encrypted data
+ *   CLUSTER/TIMELINE/state/ID.json              the manifest, which is written last
+ *   CLUSTER/TIMELINE/state/ID.upload            says that a multipart upload of the data was begun
+ *   CLUSTER/TIMELINE/volumes/NAME/VOLUME/ID.*   the same three objects for a volume
+ *
+ * Each source has its own folder, and no key names a machine, because the leader changes. An object
+ * with any other key belongs to somebody else, and is never read or deleted.
+ */
+import type { BackupName, BackupSource } from '../model/backup.js';
+import type { WallTime } from '../model/time.js';
+import { type Random, randomString } from '../shared/random.js';
+
+export type ObjectKind = 'age' | 'json' | 'upload';
+
+const KEY =
+  /^([^/]+)\/(\d{1,15}\.[a-z0-9]+)\/(?:state|volumes\/([^/]+)\/([^/]+))\/((\d{8}T\d{6}Z)-(\d{1,15})-[a-z0-9]+)\.(age|json|upload)$/;
+
+/** The random part makes the name unique, so no object is ever overwritten. */
+export function createBackupName(
+  source: BackupSource,
+  revision: number,
+  nowMs: WallTime,
+  random: Random,
+): BackupName {
+  const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
+  const id = `${time}-${revision}-${randomString(random, 6)}`;
+  return { id, source, createdAt: parseTime(time), revision };
+}
+
+const parseTime = (time: string): WallTime =>
+  Date.parse(time.replace(/(....)(..)(..)T(..)(..)/, '$1-$2-$3T$4:$5:'));
+
+/** Ends with a slash, so that the folder of `data` does not include the folder of `data2`. */
+export const toFolder = ({ clusterId, timeline, volume }: BackupSource): string =>
+  `${clusterId}/${timeline}/${volume === null ? 'state' : `volumes/${volume.name}/${volume.id}`}/`;
+
+export const toKey = ({ source, id }: BackupName, kind: ObjectKind): string =>
+  `${toFolder(source)}${id}.${kind}`;
+
+/** Returns null for an object that is not part of a backup. */
+export function parseKey(
+  key: string,
+): { readonly name: BackupName; readonly kind: ObjectKind } | null {
+  const match = KEY.exec(key);
+  if (match === null) return null;
+  const [
+    ,
+    clusterId = '',
+    timeline = '',
+    volumeName,
+    volumeId = '',
+    id = '',
+    time = '',
+    revision,
+    kind,
+  ] = match;
+  const createdAt = parseTime(time);
+  if (Number.isNaN(createdAt)) return null;
+  const volume = volumeName === undefined ? null : { name: volumeName, id: volumeId };
+  return {
+    name: { id, source: { clusterId, timeline, volume }, createdAt, revision: Number(revision) },
+    kind: kind as ObjectKind,
+  };
+}
+
+/** Sorts the backups of one cluster, newest first. The clock only decides between equal revisions. */
+export const compareNewestFirst = (a: BackupName, b: BackupName): number =>
+  Number.parseInt(b.source.timeline, 10) - Number.parseInt(a.source.timeline, 10) ||
+  b.revision - a.revision ||
+  (a.id < b.id ? 1 : -1);

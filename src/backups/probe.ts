@@ -1,0 +1,29 @@
+import { QuorateError } from '../protocol/errors.js';
+import { type Random, randomString } from '../shared/random.js';
+import { type ObjectStore, readText } from './object-store.js';
+import { toPart } from './upload.js';
+
+/**
+ * Writes, reads, lists and deletes a small object, as backups will. Rejects with the store's error,
+ * except if only the deletion is denied: backups work without deletions, so that returns a warning.
+ */
+export async function probeStore(
+  store: ObjectStore,
+  clusterId: string,
+  random: Random,
+): Promise<string | null> {
+  const key = `${clusterId}/probe-${randomString(random, 12)}`;
+  const text = `Quorate wrote ${key} to check this store. The object can be deleted.\n`;
+  await store.put(key, toPart(text));
+  let isListed = false;
+  for await (const object of store.list(key)) isListed ||= object.key === key;
+  if (!isListed || (await readText(store, key, text.length)) !== text)
+    throw new QuorateError(
+      'storeMisconfigured',
+      `${store.name} accepted an object, but did not give it back. Check that the endpoint is the store's S3 API, and does not include the bucket`,
+    );
+  return store.delete(key).then(() => null, describePruneFailure);
+}
+
+export const describePruneFailure = (error: unknown): string =>
+  `backups are made, but old backups are not deleted, so the bucket will grow: ${(error as Error).message}`;

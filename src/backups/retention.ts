@@ -1,0 +1,57 @@
+import type { BackupName, Retention } from '../model/backup.js';
+import { deleteBackup, listObjects } from './catalog.js';
+import { toFolder, toKey } from './layout.js';
+import type { ObjectStore } from './object-store.js';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+
+/**
+ * Returns the ids of the backups to keep. `backups` are those of one source, newest first. The
+ * current time plays no part, so neither a long outage nor a wrong clock makes a backup expire.
+ */
+export function selectKept(backups: readonly BackupName[], keep: Retention): Set<string> {
+  const kept = new Set(backups.slice(0, keep.last).map(({ id }) => id));
+  for (const [periodMs, count] of [
+    [HOUR_MS, keep.hourly],
+    [DAY_MS, keep.daily],
+  ] as const) {
+    const periods = new Set<number>();
+    for (const { id, createdAt } of backups) {
+      const period = Math.floor(createdAt / periodMs);
+      if (periods.size >= count || periods.has(period)) continue;
+      periods.add(period);
+      kept.add(id);
+    }
+  }
+  return kept;
+}
+
+/**
+ * Call this after the backup `latest` has succeeded. Deletes the expired backups of the same source,
+ * and what earlier uploads have left unfinished. Touches nothing that is newer than `latest`,
+ * because another upload may be in progress. Returns the number of backups that were deleted.
+ */
+export async function prune(
+  store: ObjectStore,
+  latest: BackupName,
+  keep: Retention,
+): Promise<number> {
+  const all = await listObjects(store, toFolder(latest.source));
+  const start = all.findIndex(
+    ({ name, sizes }) => name.id === latest.id && sizes.json && sizes.age,
+  );
+  // If the listing lacks the new backup, the older backups may be all that the store has.
+  if (start < 0) return 0;
+  const earlier = all.slice(start);
+  const complete = earlier.filter(({ sizes }) => sizes.json && sizes.age).map(({ name }) => name);
+  const kept = selectKept(complete, keep).add(latest.id);
+  for (const { name, sizes } of earlier) {
+    if (sizes.upload !== undefined) {
+      await store.abortUploads(toKey(name, 'age'));
+      await store.delete(toKey(name, 'upload'));
+    }
+    if (!kept.has(name.id)) await deleteBackup(store, name);
+  }
+  return complete.length - kept.size;
+}

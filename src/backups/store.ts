@@ -1,0 +1,31 @@
+import { STORE_URL_PATTERN, type StoreAddress, type StoreCredentials } from '../model/backup.js';
+import { fieldError } from '../protocol/errors.js';
+import type { ObjectStore, StoreOptions } from './object-store.js';
+
+/** Throws a QuorateError with the code invalidRequest if the address cannot be that of a store. */
+export function checkAddress({ to, endpoint }: StoreAddress): void {
+  if (!new RegExp(STORE_URL_PATTERN).test(to))
+    throw fieldError(
+      ['to'],
+      'write s3://BUCKET or s3://BUCKET/PREFIX, with only letters, digits and . _ = - in the prefix',
+      '',
+    );
+  if (endpoint !== null && !(/^https?:\/\/[^@?#\s]+$/.test(endpoint) && URL.canParse(endpoint)))
+    throw fieldError(
+      ['endpoint'],
+      'write a URL without a password or a query, such as https://s3.example.com',
+      '',
+    );
+}
+
+/** Sends no request. The caller must close the store. */
+export async function openStore(
+  address: StoreAddress,
+  credentials: StoreCredentials,
+  options: StoreOptions = {},
+): Promise<ObjectStore> {
+  checkAddress(address);
+  // The AWS SDK is large, and a process without a store never needs it.
+  const { S3Store } = await import('./s3.js');
+  return new S3Store(address, credentials, options);
+}

@@ -1,0 +1,96 @@
+/* Backups in an S3-compatible store (docs/decisions/backups.md). The code that talks to the store is in src/backups. */
+import type { WallTime } from './time.js';
+
+/** `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store accepts. */
+export const STORE_URL_PATTERN =
+  '^s3://[A-Za-z0-9][A-Za-z0-9._-]{1,62}(/(?!\\.\\.?(/|$))[A-Za-z0-9._=-]+)*/?$';
+export const DEFAULT_REGION = 'us-east-1';
+export const DEFAULT_BACKUP_EVERY_MS = 900_000;
+
+/** Where backups are stored. */
+export interface StoreAddress {
+  /** `s3://BUCKET/PREFIX` */
+  readonly to: string;
+  /** The URL of the store, or null for AWS. */
+  readonly endpoint: string | null;
+  readonly region: string;
+}
+
+/** A permanent access key of the store. */
+export interface StoreCredentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+}
+
+/** How many backups of one source are kept. Only hours and days that have a backup are counted. */
+export interface Retention {
+  /** This many of the newest backups are kept. */
+  readonly last: number;
+  /** For this many hours, the newest backup of each hour is kept. */
+  readonly hourly: number;
+  /** For this many days (in UTC), the newest backup of each day is kept. */
+  readonly daily: number;
+}
+
+export const DEFAULT_RETENTION: Retention = { last: 12, hourly: 48, daily: 30 };
+
+/** What a backup was made of. Retention only compares backups that have the same source. */
+export interface BackupSource {
+  readonly clusterId: string;
+  /** The text of `formatTimeline`. */
+  readonly timeline: string;
+  /** Null for the state of the cluster. A volume that is created anew has a new `id`. */
+  readonly volume: { readonly name: string; readonly id: string } | null;
+}
+
+/** What the keys of a backup's objects say about the backup. */
+export interface BackupName {
+  /** Unique in the store, such as `20270115T093000Z-4711-k3x9ab`. */
+  readonly id: string;
+  readonly source: BackupSource;
+  /** Milliseconds since 1970, in whole seconds. */
+  readonly createdAt: WallTime;
+  /** The cluster's revision when the backup began. It orders backups even if a clock is wrong. */
+  readonly revision: number;
+}
+
+/** A backup whose manifest appears in a listing of the store. */
+export interface BackupRef extends BackupName {
+  /** The size of the encrypted data, or null if the data is missing. */
+  readonly bytes: number | null;
+}
+
+/** The small object that is written after the data. A backup exists only if it has a manifest. */
+export interface BackupManifest extends BackupName {
+  readonly format: 1;
+  /** What the decrypted data is. `state` is the file that `quorate backup FILE` writes. */
+  readonly content: string;
+  /** The size and the SHA-256 (in hex) of the encrypted data. */
+  readonly bytes: number;
+  readonly sha256: string;
+  /** The public half of the recovery key that opens the data, in the form of age: `age1...`. */
+  readonly recipient: string;
+  /** The name of the machine that made the backup, and its release of Quorate. */
+  readonly createdBy: string;
+  readonly version: string;
+}
+
+/** A backup in the store, with what its manifest says. */
+export interface StoredBackup extends BackupRef {
+  /** The public half of the recovery key that opens the backup. Null if the manifest is unreadable. */
+  readonly recipient: string | null;
+  /** The SHA-256 of the encrypted data, in hex. Null if the manifest is unreadable. */
+  readonly sha256: string | null;
+  /** Why the backup cannot be used, or null. Damage inside the data only shows in a download. */
+  readonly damage: string | null;
+}
+
+/** `prefix` is empty, or ends with a slash. */
+export function parseStoreUrl(to: string): { readonly bucket: string; readonly prefix: string } {
+  const [bucket = '', ...folders] = to.slice('s3://'.length).split('/').filter(Boolean);
+  return { bucket, prefix: folders.map((folder) => `${folder}/`).join('') };
+}
+
+/** The address for messages, such as `s3://backups/production at https://s3.example`. */
+export const formatStore = ({ to, endpoint }: Pick<StoreAddress, 'to' | 'endpoint'>): string =>
+  endpoint === null ? to : `${to} at ${endpoint}`;

@@ -297,7 +297,7 @@ type CommandBody =
 export interface AssignedPair {
   readonly taskId: TaskId;
   readonly nodeId: NodeId;
-  /** The task may wait on the node for a slot (scheduler/prefetch.ts). From cluster version 4 on. */
+  /** The task may wait on the node for a slot (scheduler/prefetch.ts). Needs cluster version 4. */
   readonly prefetched?: true;
 }
 

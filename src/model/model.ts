@@ -238,7 +238,10 @@ export interface TaskLinks extends LinkState {
   readonly isDigest?: true;
 }
 
-/** The stored options of a task. The masks have a bit for each of DEFAULTABLE_OPTIONS (queue.ts). */
+/**
+ * The stored options of a task. The masks have one bit for each of the DEFAULTABLE_OPTIONS in
+ * queue.ts.
+ */
 export const STORED_OPTIONS = {
   ...TASK_OPTIONS,
   kind: 'job' as TaskKind,

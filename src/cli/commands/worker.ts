@@ -268,8 +268,9 @@ function checkExecUser(user: string, flag: string): string {
 }
 
 /**
- * A worker needs its token only to get its first certificate, so the token's file may be gone by the
- * next start. Returns the managers if the file is gone and the certificate is there, or else null.
+ * A worker needs its token only to get its first certificate, so the token's file may be gone by
+ * the next start. Returns the managers if the file is gone and the certificate is there, or else
+ * null.
  */
 function findJoinedManagers(flags: Flags, node: string): string[] | null {
   if (flags.tokenFile === undefined || existsSync(flags.tokenFile)) return null;
@@ -506,7 +507,9 @@ const toHandlersError = (
 ): UsageError =>
   new UsageError(`${nameOf(flags, '--handlers')} ${path}: ${error.message}`, 'invalidHandlers');
 
-/** Returns the worker's option for --handlers. Threads and processes load their files themselves. */
+/**
+ * Returns the worker's option for --handlers. Threads and processes load their files themselves.
+ */
 export async function loadHandlerFiles(
   files: readonly URL[],
   flags: HandlerFlags,

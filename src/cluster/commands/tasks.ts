@@ -120,7 +120,7 @@ export function applyDelay(
   return 0;
 }
 
-/** Called when the current attempt uses a step, a wait or children, or continues from stored ones. */
+/** Called when the current attempt uses a step, a wait or children, or continues from a history. */
 export function markInProgress(context: ApplyContext, task: TaskEntry): void {
   const { inProgress, begunPlace } = task.status;
   if (!inProgress || begunPlace === 0)

@@ -23,7 +23,8 @@
  *   stopped    nothing is stepped any more, and the storage is being closed or is closed
  *   diverged   the state differs from the majority's. The replica takes no part in Raft and writes
  *              nothing, but still reports its status
- *   failed     a write has failed, or the core or `apply` has thrown. Nothing more is sent or written
+ *   failed     a write has failed, or the core or `apply` has thrown. Nothing more is sent or
+ *              written
  *
  * - Only one write is synced at a time. Whatever arrives meanwhile joins the next write.
  * - A proposal resolves only after its entry has been committed and applied on this manager.

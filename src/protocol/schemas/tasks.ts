@@ -229,8 +229,8 @@ export const AttemptResultSchema = Type.Object({
 });
 
 /**
- * The result for each submitted task. `existing` means that it was submitted before. `error` is set
- * if it was rejected, which does not affect the others.
+ * The result for each submitted task. `existing` means that the task was submitted before. `error`
+ * is set if the task was rejected, which does not affect the other tasks.
  */
 export const SubmitResultSchema = Type.Object({
   id: Type.String(),
@@ -345,7 +345,7 @@ export const TaskViewFields = {
   attempts: Type.Array(AttemptSchema),
   result: Nullable(AttemptResultSchema),
 };
-/** Present only where they apply. */
+/** The fields that a task's view only has if they apply to that task. */
 const TaskLinksSchema = Type.Partial(
   Type.Object({
     retrying: Type.Optional(

@@ -216,8 +216,8 @@ export class DockerClient {
 
   /**
    * If Podman 5.8.2 is killed while it removes a container, its Docker API fails every list that
-   * would contain that container (Podman's issue 15526). Podman's own list still works, and lets the
-   * worker find the container and remove it again.
+   * would contain that container (Podman's issue 15526). Podman's own list still works, and lets
+   * the worker find the container and remove it again.
    */
   async #listOnPodman(label: string, timeoutMs: number): Promise<ContainerSummary[]> {
     type Listed = Omit<ContainerSummary, 'Created'> & { readonly Created: string };
@@ -296,7 +296,7 @@ export class DockerClient {
     await this.#request((docker) => docker.getContainer(id).putArchive(archive, options), null);
   }
 
-  /** Passes a path of a container to `read`, as a tar archive. Returns null if it does not exist. */
+  /** Passes a container's path to `read`, as a tar archive. Returns null if the path is missing. */
   readArchive<Result>(
     id: string,
     path: string,

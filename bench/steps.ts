@@ -18,9 +18,10 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.js';
+import { LOADS, type Load } from '../test/support/step-loads.js';
 import { peer } from './support/peers.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { LOADS, type Load, measureStepBytes, type Written } from './support/step-bytes.js';
+import { measureStepBytes, type Written } from './support/step-bytes.js';
 import type { StepLoad, StepTiming } from './support/step-load.js';
 
 const { values } = parseArgs({

@@ -6,7 +6,7 @@ import { listTests } from './suites.js';
 
 /**
  * Writes dist/groups, the files that `make test` and `npx tap` run, and dist/slow-groups, those of
- * `make test-long ONLY=slow-cases`. Each imports the tests of one process. Loading and warming up
+ * `make check ONLY=slow-cases`. Each imports the tests of one process. Loading and warming up
  * the code costs more CPU than most tests, so the files of one folder share a process.
  */
 
@@ -33,7 +33,7 @@ const JOINED: Readonly<Record<string, string>> = {
   examples: 'raft',
   system: 'storage',
   install: 'root',
-  long: 'root',
+  checks: 'root',
 };
 
 function getGroup(name: string, isolated: readonly string[]): string {

@@ -381,7 +381,9 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     spent,
     task.status.attempt,
   );
+  // EXCUSE(rerun-of-a-single-attempt)
   const survivesLoss = mayRunAgain(task) || isBeforeRollout(task.options);
+  // EXCUSE(losses-before-a-step) and EXCUSE(lost-prefetched-task)
   const excusedLosses = Math.max(
     task.status.history?.lostBefore ?? 0,
     Number(task.status.prefetch === 'lost'),

@@ -18,11 +18,14 @@ export const FILE_ENDED = 'file ended: ';
 
 /** The reasons for what `make test` leaves out. These skips are counted instead of listed. */
 export const LEFT_OUT = {
-  slowTests: 'tests for `make test-long ONLY=slow-cases`',
-  slowFiles: 'files for `make test-long ONLY=slow-cases`',
-  e2eFiles: 'files for `make test-e2e`',
-  longFiles: 'files for other parts of `make test-long`',
+  slowTests: 'tests for `make check ONLY=slow-cases`',
+  slowFiles: 'files for `make check ONLY=slow-cases`',
+  e2eFiles: 'files for `make check ONLY=e2e`',
+  longFiles: 'files for other parts of `make check`',
 } as const;
+
+/** Begins the list of skipped tests, which `make check` copies into its record. */
+export const SKIPPED_HEADING = 'SKIPPED, and so not tested here:\n';
 
 export type Outcome = 'passed' | 'failed' | 'skipped';
 
@@ -134,7 +137,7 @@ export default async function* report(
   for (const [file, text] of stderr)
     if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
   for (const [reason, times] of leftOut) if (times > 0) skips.push(`  ${reason}: ${times}\n`);
-  if (skips.length > 0) yield `\nSKIPPED, and so not tested here:\n${skips.join('')}`;
+  if (skips.length > 0) yield `\n${SKIPPED_HEADING}${skips.join('')}`;
   const totals = (['passed', 'failed', 'skipped'] as const).map(
     (each) => `${count(results, each)} ${each}`,
   );

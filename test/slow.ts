@@ -1,5 +1,5 @@
 /**
- * Marks the cases that `make test` skips. They run in `make test-long ONLY=slow-cases`, and whenever
+ * Marks the cases that `make test` skips. They run in `make check ONLY=slow-cases`, and whenever
  * their file is run directly, as mutants and `make test-file` do.
  */
 import { basename, dirname } from 'node:path';

@@ -435,6 +435,18 @@ t.test('tests compare exactly: a loose assertion passes on a wrong result', asyn
   t.same(broken, []);
 });
 
+t.test('tests import nothing from bench/: what both need is in test/support', async (t) => {
+  const importing = walk(join(root, 'test'))
+    .map(readSource)
+    .filter((source) =>
+      source.imports.some(({ from }) => target(source, from)?.startsWith('bench/')),
+    );
+  t.same(
+    importing.map(({ path }) => path),
+    [],
+  );
+});
+
 t.test('the required top-level files and folders exist', async (t) => {
   for (const name of [
     'package.json',

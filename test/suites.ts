@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { packageRoot } from './support/package-root.js';
 
 /**
- * Where a test file runs. `quick` is `make test`; the others are parts of `make test-long`: `e2e`,
+ * Where a test file runs. `quick` is `make test`; the others are parts of `make check`: `e2e`,
  * `slow-cases`, and for `long` either a part of its own or `long-tests`.
  */
 export type Suite = 'quick' | 'slow' | 'e2e' | 'long';

@@ -4,6 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { HandlerContext } from '../../src/index.js';
+import type { Load } from '../../test/support/step-loads.js';
 import { script } from './sides.js';
 
 export interface Written {
@@ -12,15 +13,6 @@ export interface Written {
   /** What the manager passed to write(2), for files and sockets together. */
   readonly calls: number;
 }
-
-export const LOADS = {
-  rounds: '300 rounds of a step of 1 KiB and a sleep',
-  smallRounds: '300 rounds of a step of 8 bytes and a sleep',
-  early: 'steps 1 to 100 of a task, 1 KiB each',
-  late: 'steps 801 to 900 of that task',
-  beside: '10 checkpoints of 2 bytes, beside 30 tasks with 500 KiB each',
-} as const;
-export type Load = keyof typeof LOADS;
 
 /** A manager writes its state at the latest after this time. */
 const STATE_WRITE_MS = 1500;

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { SimRandom } from '../sim/random.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { IMAGE, PrivateEngine } from '../support/private-engine.js';

@@ -1,7 +1,7 @@
 import t from '../exact-tap.js';
 import { runHistory } from './history.js';
 
-/** The short form of `make chaos`: two faults. `make test-long` runs them all. */
+/** The short form of `make check ONLY=history`: two faults. `make check` runs them all. */
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const LIMIT_MS = 200_000;
 t.setTimeout(LIMIT_MS + 100_000);

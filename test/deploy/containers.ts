@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { chmodSync, cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseAllDocuments } from 'yaml';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { packageRoot } from '../support/package-root.js';
 import { Engine, must } from './engine.js';
 import { commandsUnder } from './page.js';

@@ -1,5 +1,5 @@
 /**
- * `make test-kubernetes`: builds the image, starts a real cluster of one node (kubelet-node.sh), and
+ * `make check ONLY=kubernetes`: builds the image, starts a real cluster of one node (kubelet-node.sh), and
  * follows docs/operations/deploy.md on it (kubelet-cases.ts).
  */
 import { spawn, spawnSync } from 'node:child_process';
@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { packageRoot } from '../support/package-root.js';
 import { Engine, must } from './engine.js';
 

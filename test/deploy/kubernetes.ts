@@ -17,7 +17,7 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as delay } from 'node:timers/promises';
 import { parseAllDocuments } from 'yaml';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { packageRoot } from '../support/package-root.js';
 import { freePort } from '../unit/manager/process-helpers.js';
 import { type EnvVar, resolveEnv } from './pod-env.js';

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { Machines } from './machines.js';
 import { commandsOfMachines } from './page.js';
 

@@ -11,7 +11,7 @@ import { scriptsUnder } from './page.js';
 import { allocate, forkUntilRejected } from './workloads.js';
 
 const [, , directory] = process.argv;
-if (directory === undefined) throw new Error('run this with make test-systemd');
+if (directory === undefined) throw new Error('run this with make check ONLY=systemd');
 const CGROUP = '/sys/fs/cgroup/system.slice/quorate-worker.service';
 const WARNING = /they can read its key/;
 const [install, startManager, startWorker, dropRoot] = scriptsUnder('systemd') as [

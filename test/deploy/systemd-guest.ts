@@ -1,5 +1,5 @@
 /**
- * `make test-systemd`: builds the guest's disk, and runs systemd-cases.ts in network and PID
+ * `make check ONLY=systemd`: builds the guest's disk, and runs systemd-cases.ts in network and PID
  * namespaces, so that QEMU cannot outlive it.
  */
 import { spawn } from 'node:child_process';

@@ -1,7 +1,7 @@
 /** The tables of bench/README.md, one for each recorded result. */
 
-import { LOADS } from '../../bench/support/step-bytes.js';
 import { number, type Series, spread } from '../support/report.js';
+import { LOADS } from '../support/step-loads.js';
 import { formatTable } from './generated.js';
 import {
   type Result,

@@ -1,9 +1,9 @@
 /** The recorded results of bench/results/, as far as the pages show them. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import type { Load } from '../../bench/support/step-bytes.js';
 import { packageRoot } from '../support/package-root.js';
 import type { Series } from '../support/report.js';
+import type { Load } from '../support/step-loads.js';
 
 export const RESULTS_FOLDER = join(packageRoot(), 'bench/results');
 

@@ -2,7 +2,7 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
-import { CANNOT_RUN } from '../long/run.js';
+import { CANNOT_RUN } from '../checks/part.js';
 import { fetchNode, NODES } from '../support/fetch-node.js';
 import { packageRoot } from '../support/package-root.js';
 import { NEEDS_PYTHON, PYTHON } from '../support/python.js';

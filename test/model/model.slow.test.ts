@@ -9,7 +9,7 @@ import { story } from './words.js';
 
 /**
  * The shortest model check: exhausts every family with its smallest budget. For longer runs, use
- * `make model`.
+ * `make check ONLY=model`.
  */
 t.setTimeout(240_000);
 

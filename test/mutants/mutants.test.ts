@@ -9,7 +9,7 @@ import { type Mutant, mutant, unit } from './mutant.js';
 import { MUTANTS } from './mutants.js';
 
 /**
- * Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make mutants`
+ * Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make check ONLY=mutants`
  * runs them all.
  */
 
@@ -38,7 +38,7 @@ slow.test(
   'a few mutants are killed by the checkers they name, and the same checkers are green without them',
   { timeout: 240_000 },
   async (t) => {
-    // Skip the simulation, which is slow. `make mutants` runs it.
+    // Skip the simulation, which is slow. `make check ONLY=mutants` runs it.
     const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map(
       (one) => ({
         ...one,

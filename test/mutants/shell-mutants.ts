@@ -214,7 +214,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'epoch-reused',
     'epochs are counted for each task, so two attempts share one',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/assignments.ts',
     'state.epoch = epoch(state.epoch + 1);',
     'state.epoch = epoch(task.attempt + 1);',
     unit('random histories keep every guarantee'),
@@ -380,7 +380,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/assignments.ts',
     ': canPlace(node, task.schedulingClass)) &&',
     ': true) &&',
     unit('a wrong prediction costs only one rejected pair'),
@@ -388,7 +388,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'suspect-beside-others',
     'a task suspected of killing a worker shares a node with others if a plan puts it there',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/assignments.ts',
     'canColocate(state, node, task) &&',
     '',
     unit('a stale plan never puts a quarantined task and another task on the same node'),

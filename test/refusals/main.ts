@@ -1,4 +1,4 @@
-/** `make test-refusals`: runs the tests of refusals on instrumented commands. See README.md. */
+/** `make check ONLY=refusals`: runs the tests of refusals on instrumented commands. See README.md. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { register } from 'node:module';
 import { join } from 'node:path';

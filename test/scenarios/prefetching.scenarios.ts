@@ -36,6 +36,7 @@ export const scenarios: Scenario[] = [
   {
     name: 'an urgent payment with one attempt arrives behind 1,000 quick mails',
     max: { urgentSeconds: 1, longestSeconds: 3 },
+    // EXCUSE(unfinished-mails)
     // On the only slot, each mail takes turns with a task of the backlog, and those tasks grow to an
     // hour. So three days are not enough for the mails. 0.6.0 has the same figures.
     under: { backlog: { max: { urgentSeconds: 1, unfinished: 865, longestSeconds: 262_203 } } },

@@ -13,7 +13,7 @@ const FULL_COVERAGE_MS = 3 * 3_600_000;
 const RERUN_EVERY = 20;
 
 const USAGE = `usage: node dist/test/sim/main.js --seeds 1..500 [--profile ${PROFILE_NAMES.join('|')}] [--faults-ms ${DEFAULT_FAULTS_MS}] [--jobs N] [--verbose] [--keep-going] [--twice] [--write]
-  --seeds       one seed (7), a range (1..500), or a list (3,9,12..20)
+  --seeds       one seed (7), a range (1..500), or a list (3,9,12..20); the default is the variable SEEDS
   --faults-ms   virtual time of faults and load of one seed, before it is healed and judged; below ${HASTY_BELOW_MS} everything else is shorter too
   --jobs        processes that the seeds are dealt out to (as many as there are cores; 1: this one)
   --verbose     write each thing that happens to stderr, with its virtual time
@@ -24,7 +24,7 @@ const USAGE = `usage: node dist/test/sim/main.js --seeds 1..500 [--profile ${PRO
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
-      seeds: { type: 'string', default: '1..100' },
+      seeds: { type: 'string', default: process.env['SEEDS'] ?? '1..100' },
       profile: { type: 'string' },
       'faults-ms': { type: 'string', default: String(DEFAULT_FAULTS_MS) },
       jobs: { type: 'string' },

@@ -12,7 +12,7 @@ import { getSeeds } from './seeds.js';
 
 t.setTimeout(600_000);
 
-/** Only a few seeds of each kind. `make test-long` runs thousands. */
+/** Only a few seeds of each kind. `make check` runs thousands. */
 const SEEDS = [
   { what: 'short', faultsMs: 500, seeds: '1..24' },
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
@@ -43,7 +43,7 @@ slow.test(
     t.comment(
       `${totals.results.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.sum('workload.acknowledged')} acknowledged, ${totals.sum('tasks.completions')} completions`,
     );
-    // Rarer events need more seeds. `make test-long` requires all of them.
+    // Rarer events need more seeds. `make check` requires all of them.
     const often = [
       'raft.leaderChanges',
       'crashes',

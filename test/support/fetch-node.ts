@@ -38,7 +38,7 @@ export function fetchNode(release: number, platform = process.platform): string 
   return status === 0 ? bin : null;
 }
 
-/** Prints that folder, for `make test-node`. */
+/** Prints that folder, for `make check ONLY=newest-node`. */
 if (process.argv[1] === import.meta.filename) {
   const bin = fetchNode(Number(process.argv[2]));
   if (bin === null) process.exitCode = 1;

@@ -47,7 +47,10 @@ export class Ledger {
     return byTask;
   }
 
-  /** Attempts on the matching nodes may be interrupted while `restart` runs, and only then. */
+  /**
+   * EXCUSE(interrupted-by-an-upgrade): attempts on the matching nodes may be interrupted while
+   * `restart` runs, and only then.
+   */
   async allowInterruptions(node: RegExp, restart: () => Promise<void>): Promise<void> {
     const from = this.#readLines().length;
     await restart();

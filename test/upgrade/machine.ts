@@ -6,7 +6,7 @@ export type Release = 'old' | 'new';
 
 const base = process.env['BASE_BUILD'];
 if (base === undefined)
-  throw new Error('set BASE_BUILD to a built clone, or run make upgrade-test BASE=baseline');
+  throw new Error('set BASE_BUILD to a built clone, or run make check ONLY=upgrade-baseline');
 
 export const BUILDS: Record<Release, string> = { old: resolve(base), new: packageRoot() };
 

@@ -5,10 +5,10 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { CANNOT_RUN } from '../checks/part.js';
 import { Machines } from '../deploy/machines.js';
 import { NO_HTTPS } from '../e2e/https.js';
 import { enterMountNamespace } from '../e2e/mounts.js';
-import { CANNOT_RUN } from '../long/run.js';
 import { getSeeds } from '../sim/seeds.js';
 import { needsPackages } from '../support/python.js';
 import { install } from './install.js';
@@ -45,8 +45,6 @@ for (const seed of seeds)
     const settings = ['OUTAGE_SECONDS', 'READERS', 'TROUBLES']
       .filter((name) => process.env[name])
       .map((name) => ` ${name}='${process.env[name]}'`);
-    console.log(
-      `To run this week again: make test-long ONLY=week SEEDS=${seed}${settings.join('')}`,
-    );
+    console.log(`To run this week again: make check ONLY=week SEEDS=${seed}${settings.join('')}`);
     process.exitCode = 1;
   }

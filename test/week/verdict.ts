@@ -160,6 +160,7 @@ const toKey = ({ subject, recipient }: Mail): string => `"${subject}" to ${recip
  * handed back has not started, so it excuses nothing.
  */
 function findNeedlessRepeats({ mailTasks, repeatedMails }: Evidence): string[] {
+  // EXCUSE(repeated-mail)
   const excuses = mailTasks.flatMap((task) =>
     task.attempts
       .filter(({ outcome }) => outcome === 'lost' || outcome === 'released')
@@ -181,6 +182,7 @@ function findSecondTasks(tasks: readonly MailTask[]): string[] {
 /** The promises about the end of the week, each with the cases that break it. */
 export function findLeftovers(ending: Ending, episodes: readonly Episode[]) {
   const lastRollout = listSpans(episodes).findLast(({ name }) => isRollout(name));
+  // EXCUSE(alert-about-a-real-failure)
   const isAboutRealFailure = ({ code, subject, level }: Ending['alerts'][number]): boolean => {
     if (code === 'tasksFailed') return ending.failedJobs.length > 0;
     // The database is not part of a release. A worse level means that an instance is missing.
@@ -225,6 +227,7 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
           failure ? `${getTitle(episode)}: ${failure} at ${(endMs / 1000).toFixed(1)} s` : [],
         ),
       ),
+    // EXCUSE(refused-order)
     'an order is refused although no trouble explains it': evidence.visits
       .filter(({ failure }) => failure !== null)
       .filter((visit) => !harmful.some((span) => overlaps(visit, span, MAX_RECOVERY_MS)))
@@ -232,6 +235,7 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
     'a command that overlaps nothing has to be repeated': alone
       .filter(({ spans }) => spans.some(({ repeats }) => repeats > 0))
       .map(getTitle),
+    // EXCUSE(slow-recovery)
     'work regains its rate too late': episodes
       .filter((episode) => {
         const { tookMs, backoffMs, pauseMs } = measureRecovery(episode);

@@ -93,7 +93,7 @@ const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
  * Managers of the previous release apply the same command, and must write the same record. So keep
  * the order of the fields, and leave a new field out while it is not set, as with `application`.
  */
-function pickSettings(service: ServiceSettings): ServiceSettings {
+export function pickSettings(service: ServiceSettings): ServiceSettings {
   const { application, ...alwaysStored } = {
     id: service.id,
     queue: service.queue,

@@ -9,7 +9,7 @@ import { faults, TestCluster, waitFor } from '../cluster.js';
 t.setTimeout(0);
 
 /**
- * The leader is killed again and again while clients submit and workers work. `make test-long`
+ * The leader is killed again and again while clients submit and workers work. `make check`
  * kills 20.
  */
 const KILLS = Number(process.env['KILLS'] ?? '2');

@@ -18,7 +18,7 @@ export class LeadershipChecker {
     this.#world = world;
   }
 
-  /** Called for a fault that may cause an election. */
+  /** Called for a fault that may cause an election. EXCUSE(election-after-a-fault) */
   excuse(): void {
     this.#settled = null;
     this.#unsettledAt = this.#world.scheduler.nowMs;

@@ -93,6 +93,7 @@ export class PrefetchChecker {
     if (task == null || attempt?.startedAt !== null) return;
     if (attempt.outcome === 'lost') {
       this.stats.lost++;
+      // EXCUSE(lost-prefetched-task)
       this.#excused.add(id);
     } else if (attempt.outcome === 'released' && task.status.state === 'pending') {
       this.stats.handedBack++;

@@ -161,6 +161,7 @@ const getText = (view: TaskView): string =>
   JSON.stringify(view, (name, value) =>
     DATES.has(name) || ADDED_BY_API.has(name) ? undefined : value,
   );
+// EXCUSE(fields-outside-the-log)
 const ADDED_BY_API: ReadonlySet<string> = new Set(['pendingReason', 'retrying', 'canChange']);
 const DATES: ReadonlySet<string> = new Set([
   'submittedAt',

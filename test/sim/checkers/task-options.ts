@@ -267,7 +267,7 @@ export class TaskOptionsChecker {
           `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
         );
     } else if (now.status.attempts.at(-1)?.outcome === 'lost') {
-      // prefetch.ts checks which losses are excused.
+      // EXCUSE(lost-prefetched-task): prefetch.ts checks which losses are excused.
       const excused = now.status.prefetch === 'lost' ? 1 : 0;
       if (
         !error.startsWith('poisonous: ') &&

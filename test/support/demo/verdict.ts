@@ -58,7 +58,7 @@ export interface Verdict {
   readonly disagreements: readonly string[];
   /** Accepted completions whose epoch appears in no worker's journal. */
   readonly unaccounted: readonly string[];
-  /** Not a violation: a task may start again after its worker or its report was lost. */
+  /** EXCUSE(second-start): a task may start again after its worker or its report was lost. */
   readonly attemptedAgain: number;
   readonly ranAgain: number;
   readonly endedAgain: number;

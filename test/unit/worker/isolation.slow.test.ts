@@ -1,5 +1,5 @@
 /**
- * The user, scratch directory and common limits of programs. `make test-systemd` covers cgroup v2.
+ * The user, scratch directory and common limits of programs. `make check ONLY=systemd` covers cgroup v2.
  */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';

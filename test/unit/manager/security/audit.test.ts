@@ -80,7 +80,7 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
   },
-  finishUpgrade: { input: {}, told: 'setVersion version.changed 4' },
+  finishUpgrade: { input: {}, told: 'setVersion version.changed 5' },
   startVerification: { input: {}, told: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },

@@ -1,0 +1,40 @@
+import { type ListParts, runTests } from '../checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'dashboard',
+    what: "Every view and action of the dashboard works in Chromium, against the demo's cluster. VIEWS='queues tasks' selects views.",
+    tier: 'nightly',
+    command: runTests(['browser/demo.long']),
+    tools: ['chromium'],
+    variables: ['VIEWS'],
+  },
+  {
+    name: 'dashboard-faults',
+    what: 'The dashboard copes with a leader that dies and with a large cluster.',
+    tier: 'nightly',
+    command: runTests(['browser/views.long']),
+    tools: ['chromium'],
+  },
+  {
+    name: 'incidents-queues',
+    what: 'The causes of two incidents (all receivers down, one customer stuck) are found in three clicks or two commands.',
+    tier: 'nightly',
+    command: runTests(['browser/incidents-queues.long']),
+    tools: ['chromium'],
+  },
+  {
+    name: 'incidents-logs',
+    what: 'An error at a known time and a service that leaks memory are found in three clicks or two commands.',
+    tier: 'nightly',
+    command: runTests(['browser/incidents-logs.long']),
+    tools: ['chromium'],
+  },
+  {
+    name: 'ai-agent',
+    what: 'examples/ai-agent repeats no finished call and no text when its worker is killed.',
+    tier: 'nightly',
+    command: runTests(['browser/ai-agent.long']),
+    tools: ['chromium'],
+  },
+];

@@ -1,0 +1,53 @@
+import { type ListParts, runProgram } from '../checks/part.js';
+import { DOCKER } from '../checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'quick-start',
+    what: 'The commands of docs/operations/deploy.md set up three machines with TLS, two workers and Prometheus in under five minutes.',
+    tier: 'nightly',
+    command: runProgram('deploy/quick-start'),
+    tools: ['root', 'prometheus'],
+    reads: ['pages'],
+  },
+  {
+    name: 'containers',
+    what: "An image is built, and all managers of the compose file's cluster are stopped, killed and started at once.",
+    tier: 'nightly',
+    command: runProgram('deploy/containers'),
+    tools: [...DOCKER],
+    reads: ['pages'],
+  },
+  {
+    name: 'pods',
+    what: 'The pods for Kubernetes run as containers. A cluster is founded as the guide says, killed, and started at once.',
+    tier: 'nightly',
+    command: runProgram('deploy/containers', 'kubernetes'),
+    tools: [...DOCKER],
+    reads: ['pages'],
+  },
+  {
+    name: 'manifests',
+    what: 'A real Kubernetes control plane creates all five pods under the Pod Security level `restricted` and a quota.',
+    tier: 'nightly',
+    command: runProgram('deploy/kubernetes'),
+    tools: ['etcd', 'kube-apiserver'],
+    reads: ['pages'],
+  },
+  {
+    name: 'kubernetes',
+    what: 'The shipped manifests run on a real kubelet, which needs cgroup v1.',
+    tier: 'nightly',
+    command: runProgram('deploy/kubelet'),
+    tools: ['root', 'kubelet', 'containerd', 'coredns'],
+    reads: ['pages'],
+  },
+  {
+    name: 'systemd',
+    what: "The shipped units run in a QEMU guest with systemd. GUEST_TREE=folder keeps the guest's Debian.",
+    tier: 'nightly',
+    command: runProgram('deploy/systemd-guest'),
+    tools: ['root', 'qemu-system-x86_64', 'debootstrap'],
+    reads: ['pages'],
+  },
+];

@@ -1,0 +1,35 @@
+import { type ListParts, runTests } from '../../checks/part.js';
+import { DOCKER } from '../../checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'first-deployment',
+    what: 'The first deployment builds and deploys two releases behind HTTPS.',
+    tier: 'nightly',
+    command: runTests(['e2e/applications/first-deployment.long']),
+    tools: [...DOCKER, 'docker-registry', 'traefik', 'pebble'],
+    reads: ['pages'],
+  },
+  {
+    name: 'etcd',
+    what: 'A real etcd on three nodes finds its members by name, and keeps its quorum through an update.',
+    tier: 'nightly',
+    command: runTests(['e2e/applications/etcd.long']),
+    tools: [...DOCKER, 'etcd'],
+  },
+  {
+    name: 'gitea',
+    what: 'Two copies of a real Gitea with PostgreSQL share one agent. A user is created and a dump is restored through exec.',
+    tier: 'nightly',
+    command: runTests(['e2e/applications/gitea.long']),
+    tools: [...DOCKER, 'gitea', 'postgres'],
+  },
+  {
+    name: 'shop',
+    what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover.',
+    tier: 'nightly',
+    command: runTests(['e2e/applications/shop.long']),
+    tools: [...DOCKER, 'traefik', 'postgres'],
+    reads: ['pages'],
+  },
+];

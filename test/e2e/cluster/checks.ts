@@ -1,0 +1,18 @@
+import { type ListParts, runTests } from '../../checks/part.js';
+
+export const listParts: ListParts = (size) => [
+  {
+    name: 'leader-kills',
+    what: 'Leaders are killed under load, and no acknowledged task is lost.',
+    tier: 'nightly',
+    command: runTests(['e2e/cluster/leader-kills.test']),
+    env: { KILLS: size(6, 20) },
+  },
+  {
+    name: 'worker-kills',
+    what: 'Workers are killed, and the leader at different times after them. Their tasks run elsewhere within 12 s.',
+    tier: 'nightly',
+    command: runTests(['e2e/cluster/worker-kills.test']),
+    env: { LEADER_DIES_MS: size(0, 1) === '1' ? '0,1500,3000,4500,5500' : '5500' },
+  },
+];

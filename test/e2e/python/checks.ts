@@ -1,0 +1,12 @@
+import { type ListParts, runTests } from '../../checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'wagtail',
+    what: 'An unchanged Wagtail finds every edited page, and two sites do not run the tasks of each other.',
+    tier: 'nightly',
+    command: runTests(['e2e/python/wagtail.long']),
+    tools: ['WAGTAIL_PYTHON'],
+    reads: ['pages'],
+  },
+];

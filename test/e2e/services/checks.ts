@@ -1,0 +1,19 @@
+import { type ListParts, runTests } from '../../checks/part.js';
+import { DOCKER } from '../../checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'secrets',
+    what: 'Secrets pass through rotations, crashes and restores with a real PostgreSQL and registry, and nothing shows a value.',
+    tier: 'nightly',
+    command: runTests(['e2e/services/secrets.long']),
+    tools: [...DOCKER, 'postgres', 'docker-registry'],
+    reads: ['pages'],
+  },
+  {
+    name: 'worker-stop',
+    what: 'A worker that is told to stop keeps its instance until the replacement serves.',
+    tier: 'nightly',
+    command: runTests(['e2e/services/worker-stop.long']),
+  },
+];

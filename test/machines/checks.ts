@@ -1,0 +1,32 @@
+import { type ListParts, runTests } from '../checks/part.js';
+import { MACHINES } from '../checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'cluster-apply',
+    what: 'A cluster on machines with systemd is created, grown, wiped, upgraded and rebooted by `quorate cluster apply`, and installed without SSH.',
+    tier: 'nightly',
+    command: runTests(['machines/lifecycle.long', 'machines/install.long'], { timeoutMinutes: 60 }),
+    env: { TAP_TIMEOUT: '3600' },
+    tools: [...MACHINES],
+    reads: ['pages'],
+    variables: ['BASE_BUILD'],
+  },
+  {
+    name: 'cluster-apply-faults',
+    what: '`quorate cluster apply` meets unfit and dead machines, is killed in each of its phases, and runs twice at once.',
+    tier: 'nightly',
+    command: runTests(['machines/faults.long'], { timeoutMinutes: 60 }),
+    env: { TAP_TIMEOUT: '3600' },
+    tools: [...MACHINES],
+    reads: ['pages'],
+  },
+  {
+    name: 'first-machines',
+    what: 'The first deployment is followed up to its containers, and commands reach a private cluster through SSH.',
+    tier: 'nightly',
+    command: runTests(['machines/bed.long', 'machines/tunnel.long', 'machines/guide.long']),
+    tools: [...MACHINES],
+    reads: ['pages'],
+  },
+];

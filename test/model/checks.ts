@@ -1,0 +1,11 @@
+import { type ListParts, runProgram } from '../checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'model',
+    what: 'The Raft core is model-checked over all orders of messages, crashes and syncs.',
+    tier: 'nightly',
+    command: runProgram('model/main'),
+    ignores: ['src', 'python', 'bench', 'deploy', 'examples'],
+  },
+];

@@ -1,0 +1,11 @@
+import { type ListParts, runProgram } from '../checks/part.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'mutants',
+    what: 'Known bugs are put back one at a time, and a test or checker detects each bug.',
+    tier: 'nightly',
+    command: runProgram('mutants/main'),
+    reads: ['tests'],
+  },
+];

@@ -1,0 +1,14 @@
+import type { ListParts } from '../checks/part.js';
+import { DOCKER } from '../checks/tools.js';
+
+export const listParts: ListParts = () => [
+  {
+    name: 'upgrade-baseline',
+    what: 'A real cluster of the previous release (or of BASE=revision) is upgraded under load, and rolled back.',
+    tier: 'nightly',
+    command: ['bash', 'test/upgrade/run.sh'],
+    tools: [...DOCKER, 'traefik', 'git'],
+    reads: ['pages', 'tests'],
+    variables: ['BASE'],
+  },
+];

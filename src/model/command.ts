@@ -1,6 +1,7 @@
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
+import type { ManagersUse } from './cluster-managers.js';
 import type { HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type {
@@ -197,6 +198,7 @@ type CommandBody =
       readonly type: 'upsertService';
       readonly settings: ServiceSettings;
       readonly template: InstanceTemplate;
+      readonly managers?: ManagersUse;
       readonly tokenId: string;
       readonly origin?: FileOrigin;
     }

@@ -1,5 +1,6 @@
 import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addresses.js';
 import type { FileOrigin } from './application.js';
+import type { ManagersUse } from './cluster-managers.js';
 import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } from './ids.js';
 import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './model.js';
 import { SERVICE_ROWS } from './options/service.js';
@@ -315,6 +316,8 @@ export interface ServiceVersion {
   /** If the image has no repository digest, it is pinned on each node instead (local-images.ts). */
   readonly localImages?: readonly { readonly nodeId: NodeId; readonly pin: string }[];
   readonly references?: ReferenceValues;
+  /** Set if its definition uses `${cluster.managers}`. */
+  readonly managers?: ManagersUse;
   /** The versions of the secrets that the instances and the `beforeRollout` task receive. */
   readonly secrets?: SecretPins;
   /**

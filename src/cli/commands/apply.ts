@@ -2,6 +2,7 @@ import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/differences.js';
+import { RULES } from '../../model/versions.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { print, printJson, printStderr } from '../../terminal/output.js';
@@ -69,7 +70,11 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;
   const options = { dryRun, prune, adopt, replace, source };
   await withClient(flags, async (client) => {
-    if (file.needsManagers) file.setManagers((await client.managers.list()).map(({ api }) => api));
+    if (file.needsManagers) {
+      const addresses = (await client.managers.list()).map(({ api }) => api);
+      const { clusterVersion } = await client.cluster.get();
+      file.setManagers(addresses, clusterVersion.number >= RULES.managersFilledAtStart.since);
+    }
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);
     });

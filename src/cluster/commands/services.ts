@@ -155,8 +155,8 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
 
 /** An upper bound on the bytes that a new version adds to the record of a service. */
 function getRecordGrowth(existing: Service | undefined, command: Upsert): number {
-  const { template, settings, origin } = command;
-  const versionBytes = serviceBytes([template, settings, origin]);
+  const { template, settings, origin, managers } = command;
+  const versionBytes = serviceBytes([template, settings, origin, ...(managers ? [managers] : [])]);
   if (existing === undefined) return versionBytes + serviceBytes(settings);
   const current = getVersion(existing);
   return isSame([current.template, existing.route], [template, settings.route]) ? 0 : versionBytes;
@@ -168,6 +168,7 @@ export function isServiceStored(state: ClusterState, command: Upsert): boolean {
   return (
     existing !== undefined &&
     isUpToDate(state, getVersion(existing), command.template) &&
+    isSame(getVersion(existing).managers, command.managers) &&
     existing.rollout.state !== 'rolledBack' &&
     existing.rollout.state !== 'failed' &&
     !existing.isRemoving &&
@@ -235,8 +236,21 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
     service = addVersion(context, service, contents, twin);
   } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
   const isScale = isCurrent && settings.replicas !== existing.replicas;
-  putService(context, withSettings(context, service, settings, isScale));
+  putService(context, withSettings(context, withManagersUse(service, command), settings, isScale));
   return { code: 'ok', revision: index };
+}
+
+/**
+ * Records where the template has the managers' addresses. Earlier versions with the same template
+ * get the record too, because a rollback may return to them.
+ */
+function withManagersUse(service: Service, { template, managers }: Upsert): Service {
+  const versions = service.versions.map((version) => {
+    if (isSame(version.managers, managers) || !isSame(version.template, template)) return version;
+    const { managers: _, ...rest } = version;
+    return { ...rest, ...(managers && { managers }) };
+  });
+  return { ...service, versions };
 }
 
 /**

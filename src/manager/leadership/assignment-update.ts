@@ -9,7 +9,7 @@ import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import type { Services } from '../../cluster/state/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
-import type { NodeId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import { findLocalImage } from '../../model/local-images.js';
 import {
   type FullTask,
@@ -205,14 +205,17 @@ function withInstance(
   };
 }
 
+/** The version for which a preflight or a `beforeRollout` task runs. */
+export const getRolloutVersion = (service: Service, id: TaskId): ServiceVersion =>
+  service.versions.find(({ hold }) => hold?.taskId === id) ??
+  getVersion(service, service.preflights?.find(({ taskId }) => taskId === id)?.version);
+
 /** For a preflight, or a `beforeRollout` task. */
 function withRollout(assignment: Assignment, spec: Task, state: Reader['state']): Assignment {
   const { services } = state;
   const service = services.byId.get(spec.options.serviceId as string) as Service;
   const preflight = service.preflights?.find(({ taskId }) => taskId === spec.id);
-  const version =
-    service.versions.find(({ hold }) => hold?.taskId === spec.id) ??
-    getVersion(service, preflight?.version);
+  const version = getRolloutVersion(service, spec.id);
   const { template } = version;
   const nodeId = state.tasks.get(spec.id)?.status.nodeId ?? null;
   const imageDigest = version.imageDigest ?? findLocalImage(version, nodeId);

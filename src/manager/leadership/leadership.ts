@@ -144,6 +144,7 @@ export class Leadership implements ControllerContext {
         lookup: (key) => host.storage.getState(key),
         readPayload: host.readPayload,
         readTexts: host.readTexts,
+        formatManagers: () => host.formatManagers(),
         get state() {
           return host.state;
         },

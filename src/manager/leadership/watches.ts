@@ -15,6 +15,7 @@ import type {
   HistoryLength,
   StopRequest,
 } from '../../protocol/schemas/workers.js';
+import { withManagers } from './assigned-managers.js';
 import { assignmentBytes, withContext } from './assignment-update.js';
 import { SentHosts } from './sent-hosts.js';
 
@@ -24,6 +25,8 @@ export interface WatchSource {
   readonly lookup: RecordLookup;
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
+  /** The value of `${cluster.managers}`. */
+  formatManagers(): string;
 }
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
@@ -280,7 +283,8 @@ export class Watch
 
   #toAssignment(assigned: Task): Assignment {
     const task = this.#source.readTexts(assigned);
-    return withContext(toAssignment(task, this.#source.readPayload), task, this.#source);
+    const assignment = toAssignment(task, this.#source.readPayload);
+    return withManagers(withContext(assignment, task, this.#source), task, this.#source);
   }
 
   /** Assignments that do not fit into this update follow in the next ones. */

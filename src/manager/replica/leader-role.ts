@@ -4,6 +4,7 @@ import type { Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { TextReader } from '../../cluster/state/texts.js';
+import { formatManagers } from '../../model/cluster-managers.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
@@ -110,6 +111,7 @@ export class LeaderRole {
       flags: () => monitor.listFlags(),
       voters,
       hasManager: (name) => members.hasName(name),
+      formatManagers: () => formatManagers(members.managers),
       nameOf: (server) => members.getName(server),
       stepDown: (reason) => this.#stepDown(reason),
       fail: options.fail,

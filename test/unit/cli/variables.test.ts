@@ -32,6 +32,20 @@ t.test("${cluster.managers} is the cluster's addresses in a fixed order", async 
   t.equal(overridden.needsManagers, false, 'the cluster is asked only if the value is used');
 });
 
+t.test('from cluster version 5, ${cluster.managers} stays where the leader fills it', async (t) => {
+  const env = "{ A: '${U:-${cluster.managers}}', B: '$${cluster.managers}', C: '${V}' }";
+  const task = "{ run: { type: handler, name: h, input: '${cluster.managers}' } }";
+  const file = read(['services:', `  a: { env: ${env} }`, 'schedules:', `  s: { task: ${task} }`], {
+    V: '${cluster.managers}',
+  });
+  file.setManagers(['https://a:7101'], true);
+  const escaped = '$${cluster.managers}';
+  t.same(file.content, {
+    services: { a: { env: { A: '${cluster.managers}', B: escaped, C: escaped } } },
+    schedules: { s: { task: { run: { type: 'handler', name: 'h', input: 'https://a:7101' } } } },
+  });
+});
+
 t.test('defaults and escapes are those of Compose', async (t) => {
   for (const [text, V] of Object.entries({
     '${S:-${U:-x}}': 's',

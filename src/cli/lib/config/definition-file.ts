@@ -2,6 +2,7 @@
 import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
+import { formatManagers, MANAGERS_VARIABLE, mapAllTexts } from '../../../model/cluster-managers.js';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
@@ -11,6 +12,7 @@ import {
   fillVariables,
   findDeferred,
   findVariable,
+  takesManagersLater,
   toFieldType,
 } from './variables.js';
 
@@ -32,6 +34,8 @@ const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
 const PARAMETER = /\$\{(\w+)\}/g;
 /** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
 const MAX_SOURCE_BYTES = 1 << 20;
+/** Stands for `${cluster.managers}` until all texts that only look like that variable are escaped. */
+const MANAGERS_MARK = '\0cluster.managers\0';
 const COMMAND_EXAMPLE = '[program, argument, ...]';
 const ENV_FILE_SCHEMA = {
   type: ['array', 'string'],
@@ -51,6 +55,13 @@ const omitExtensions = (value: unknown): unknown =>
   isFields(value)
     ? Object.fromEntries(Object.entries(value).filter(([key]) => !key.startsWith('x-')))
     : value;
+
+const toManagersVariable = (text: string, path: FieldPath): string =>
+  takesManagersLater(path)
+    ? text
+        .replaceAll(MANAGERS_VARIABLE, (literal) => `$${literal}`)
+        .replaceAll(MANAGERS_MARK, () => MANAGERS_VARIABLE)
+    : text;
 
 /** What the file of `apply` needs beyond that of a workflow. */
 interface ManifestContext {
@@ -73,6 +84,7 @@ export class DefinitionFile {
   /** The content before its variables were filled in. */
   readonly #template: Fields;
   #managers = '';
+  #leaderFillsManagers = false;
   readonly #manifest: ManifestContext | undefined;
 
   /** `-` is stdin. Throws UsageError. */
@@ -96,19 +108,25 @@ export class DefinitionFile {
     ) as Fields;
     this.#template = converted;
     this.content = this.#fillTemplate();
+    // An env file may contain the text of the variable, which the leader must not fill in.
+    this.needsManagers ||= JSON.stringify(this.content).includes(MANAGERS_VARIABLE);
   }
 
-  /** Gives `${cluster.managers}` its value. The order is fixed, or each apply could be a change. */
-  setManagers(addresses: readonly string[]): void {
-    this.#managers = [...addresses].sort().join(',');
+  /**
+   * Gives `${cluster.managers}` its value. With `leaderFills`, which needs cluster version 5, the
+   * variable stays in the fields into which the leader will fill it.
+   */
+  setManagers(addresses: readonly string[], leaderFills = false): void {
+    this.#managers = formatManagers(addresses.map((api) => ({ api })));
+    this.#leaderFillsManagers = leaderFills;
     this.content = this.#fillTemplate();
   }
 
   #fillTemplate(): Fields {
     const template = this.#template;
-    return this.#manifest
-      ? (this.#fill(template, [], template, this.#manifest) as Fields)
-      : template;
+    if (this.#manifest === undefined) return template;
+    const content = this.#fill(template, [], template, this.#manifest) as Fields;
+    return this.#leaderFillsManagers ? mapAllTexts(content, toManagersVariable) : content;
   }
 
   /** The name that a field of `content` has in the file, such as `run` for `command`. */
@@ -147,7 +165,7 @@ export class DefinitionFile {
         : `$${name}`;
     const getManagers = (): string => {
       this.needsManagers = true;
-      return this.#managers;
+      return this.#leaderFillsManagers && takesManagersLater(path) ? MANAGERS_MARK : this.#managers;
     };
     const scope = { lookUp, fillBare, getManagers, isDeferred: findDeferred(root, path), fail };
     const text = fillVariables(value, scope);

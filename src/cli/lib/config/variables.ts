@@ -1,4 +1,5 @@
 /** Fills variables into the file of `apply`, with the syntax of Compose (docs/reference/service-rules.md#variables). */
+import { MANAGERS_VARIABLE } from '../../../model/cluster-managers.js';
 import { SERVICE_REFERENCE } from '../../../model/parameters.js';
 import type { FieldPath } from '../../../protocol/errors.js';
 
@@ -25,7 +26,6 @@ const PLAIN = /\$?\$\{([\w.-]+)\}/y;
 /** `${NAME`, and then its end or an operator. */
 const OPENING = /\$\{([A-Za-z_]\w*)(\}|:?[-+?])/y;
 const BARE = /\$([A-Za-z_]\w*)/y;
-const MANAGERS = '${cluster.managers}';
 const MAX_NESTING = 32;
 
 function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray | null {
@@ -50,8 +50,8 @@ export function fillVariables(text: string, scope: Scope, depth = 0): string {
 function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
   const plain = matchAt(PLAIN, text, at);
   if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
-  if (plain?.[0] === MANAGERS && scope.getManagers !== undefined)
-    return [scope.getManagers(), at + MANAGERS.length];
+  if (plain?.[0] === MANAGERS_VARIABLE && scope.getManagers !== undefined)
+    return [scope.getManagers(), at + MANAGERS_VARIABLE.length];
   const bare = matchAt(BARE, text, at);
   if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
   if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];
@@ -105,6 +105,12 @@ const SERVICE_TEXTS =
   /^(command|entrypoint|env|files\.\d+\.content|(healthCheck|beforeRollout)\.command)(\.|$)/;
 /** Those of a schedule. */
 const TASK_TEXTS = /^(task|workflow\.tasks\.\d+)\.run\.(argv|command|entrypoint|env)\./;
+
+/** Whether the leader can fill `${cluster.managers}` into the field at `path` of a file. */
+export const takesManagersLater = ([section, , ...field]: FieldPath): boolean =>
+  section === 'services'
+    ? SERVICE_TEXTS.test(field.join('.'))
+    : section === 'schedules' && TASK_TEXTS.test(field.join('.'));
 
 /** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
 export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {

@@ -113,6 +113,8 @@ export interface LeadershipHost {
   nameOf(server: ServerId): string;
   /** Whether the committed address book has a manager with this name. */
   hasManager(name: string): boolean;
+  /** The value of `${cluster.managers}`. */
+  formatManagers(): string;
   /** Hands leadership over, if another manager can lead. */
   stepDown(reason: 'clockWrong' | 'diskFull'): void;
   /** Stops this manager because of an error. */

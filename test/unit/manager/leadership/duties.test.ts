@@ -88,6 +88,7 @@ t.test(
         heaps: () => [],
         voters: () => [],
         hasManager: () => true,
+        formatManagers: () => '',
         nameOf: () => '',
         stepDown: () => {},
         fail: (error) => t.error(error),

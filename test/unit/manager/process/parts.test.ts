@@ -39,7 +39,14 @@ t.test(
   async (t) => {
     const state = createState();
     const watches = new Watches(
-      { term: 3, lookup: () => undefined, readPayload: readInline, readTexts: readHeld, state },
+      {
+        term: 3,
+        lookup: () => undefined,
+        readPayload: readInline,
+        readTexts: readHeld,
+        formatManagers: () => '',
+        state,
+      },
       1000,
     );
     const node = { assigned: new Map() };
@@ -81,7 +88,14 @@ t.test(
   async (t) => {
     const state = createState();
     const watches = new Watches(
-      { term: 3, lookup: () => undefined, readPayload: readInline, readTexts: readHeld, state },
+      {
+        term: 3,
+        lookup: () => undefined,
+        readPayload: readInline,
+        readTexts: readHeld,
+        formatManagers: () => '',
+        state,
+      },
       1000,
     );
     const node = { assigned: new Map() };
@@ -131,7 +145,14 @@ t.test(
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = createState();
   const watches = new Watches(
-    { term: 3, lookup: () => undefined, readPayload: readInline, readTexts: readHeld, state },
+    {
+      term: 3,
+      lookup: () => undefined,
+      readPayload: readInline,
+      readTexts: readHeld,
+      formatManagers: () => '',
+      state,
+    },
     1000,
   );
   const actual: string[] = [];
@@ -164,6 +185,7 @@ t.test('a watch gets a heartbeat only after a whole interval without a line', as
       lookup: () => undefined,
       readPayload: readInline,
       readTexts: readHeld,
+      formatManagers: () => '',
       state: createState(),
     },
     1000,

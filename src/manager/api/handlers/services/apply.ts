@@ -16,6 +16,11 @@ import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { FileOrigin } from '../../../../model/application.js';
+import {
+  bindManagers,
+  formatManagers,
+  MANAGERS_VARIABLE,
+} from '../../../../model/cluster-managers.js';
 import type { CommandOf, ManifestPart, Rejection } from '../../../../model/command.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import type { FullSpec } from '../../../../model/model.js';
@@ -25,8 +30,14 @@ import { allows } from '../../../../model/permissions.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import type { ScheduleSpec } from '../../../../model/schedule.js';
 import { listSecretIds } from '../../../../model/secret.js';
-import { findSingleWriterMount, getVersion, toInstanceSpec } from '../../../../model/service.js';
+import {
+  findSingleWriterMount,
+  getVersion,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
+import { hasRule } from '../../../../model/versions.js';
 import { volumesOf } from '../../../../model/volume.js';
 import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
 import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
@@ -496,7 +507,12 @@ function planService(
   const { state } = replica;
   secrets.check(definition);
   const { settings, template } = parseService(replica, id, definition, caller, find, application);
-  const parsed = { settings, template: secrets.bindService(template) };
+  const bound = { template: secrets.bindService(template) };
+  const addresses = formatManagers(replica.members.managers);
+  const parsed: ParsedService & Pick<ServiceVersion, 'managers'> = {
+    settings,
+    ...(hasRule(state, 'managersFilledAtStart') ? bindManagers(bound.template, addresses) : bound),
+  };
   checkNewServiceId(state, id, caller);
   const tokenId = caller?.token ?? '';
   const command = { type: 'upsertService', ...parsed, tokenId, origin } as const;
@@ -524,6 +540,13 @@ function planService(
   fields.push(
     ...diffPins(isNew ? {} : current.secrets, pinSecrets(state, parsed.template).secrets),
   );
+  // This replaces no instance, but the file is stored only if something is listed as a change.
+  if (!isNew && !replacesInstances && !isSame(current.managers?.paths, parsed.managers?.paths))
+    fields.push({
+      field: MANAGERS_VARIABLE,
+      before: describeManagersUse(current),
+      after: describeManagersUse(parsed),
+    });
   return {
     change: {
       kind: 'service',
@@ -539,6 +562,9 @@ function planService(
     tasks: [definition],
   };
 }
+
+const describeManagersUse = ({ managers }: Pick<ServiceVersion, 'managers'>): string =>
+  managers === undefined ? 'written out' : 'filled in at each start';
 
 /**
  * Checks whether the service's instances would fit on the nodes. `loads` includes the services that

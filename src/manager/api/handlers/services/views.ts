@@ -5,6 +5,7 @@ import {
   selectListed,
 } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
+import { formatManagers, rebindManagers } from '../../../../model/cluster-managers.js';
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import {
   getVersion,
@@ -80,7 +81,9 @@ function diffVersions(...versions: [ServiceVersion, ServiceVersion]) {
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
-  const { template, tokenId } = getVersion(service);
+  const { tokenId } = getVersion(service);
+  // The definition shows the addresses that a new instance would get.
+  const template = rebindManagers(getVersion(service), formatManagers(replica.members.managers));
   const definition = toDefinition({ settings: service, template });
   // As for tasks, only the submitter and admins see the values.
   if (caller !== null && caller.role !== 'admin' && caller.token !== tokenId) {

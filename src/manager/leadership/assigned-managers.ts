@@ -1,0 +1,51 @@
+/** Fills the managers' current addresses into an assignment (model/cluster-managers.ts). */
+import type { ClusterState } from '../../cluster/state/state.js';
+import { fillManagers, rebindManagers } from '../../model/cluster-managers.js';
+import type { Task } from '../../model/model.js';
+import { COMMAND_FIELDS, type FillableRun, mapRunTexts } from '../../model/parameters.js';
+import { getVersion, type Service } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import { getRolloutVersion } from './assignment-update.js';
+
+interface Source {
+  readonly state: ClusterState;
+  formatManagers(): string;
+}
+
+export function withManagers(assignment: Assignment, task: Task, source: Source): Assignment {
+  const { run } = assignment;
+  if (run.type === 'handler') return assignment;
+  if (task.options.serviceId !== null) return withServiceManagers(assignment, task, source);
+  const { state } = source;
+  if (!isScheduled(state, task) || !hasRule(state, 'managersFilledAtStart')) return assignment;
+  const addresses = source.formatManagers();
+  return { ...assignment, run: mapRunTexts(run, (text) => fillManagers(text, addresses)) };
+}
+
+/** Whether a schedule has submitted the task, or the array or workflow that it belongs to. */
+function isScheduled(state: ClusterState, { options, own }: Task): boolean {
+  const parent = own.links?.parent && state.tasks.get(own.links.parent);
+  return options.scheduleId !== '' || (parent ? isScheduled(state, parent) : false);
+}
+
+function withServiceManagers(assignment: Assignment, task: Task, source: Source): Assignment {
+  const { instance, preflight, config } = assignment;
+  const service = source.state.services.byId.get(task.options.serviceId as string) as Service;
+  const version = instance
+    ? getVersion(service, instance.version)
+    : getRolloutVersion(service, task.id);
+  if (version.managers === undefined) return assignment;
+  const template = rebindManagers(version, source.formatManagers());
+  const own = instance || preflight ? template.task : template.beforeRollout;
+  const run = (own?.run ?? {}) as FillableRun;
+  const texts = [...COMMAND_FIELDS, 'env' as const].flatMap((field) =>
+    run[field] == null ? [] : [[field, run[field]]],
+  );
+  return {
+    ...assignment,
+    run: { ...assignment.run, ...Object.fromEntries(texts) },
+    ...(template.files && { config: { ...config, files: template.files } }),
+    ...(instance && { instance: { ...instance, healthCheck: template.healthCheck } }),
+  };
+}

@@ -1,5 +1,10 @@
 # Alerts and recording rules for Quorate. docs/operations/metrics.md says how Prometheus finds the targets, docs/operations/runbook.md what to do about each alert.
 # Check a change with: promtool test rules quorate.test.yml
+#
+# The figures of the cluster's state exist only while Prometheus sees a leader. During a failover, Prometheus can
+# scrape the old leader after it has stepped down, and the new leader before it has taken over. An alert on the plain
+# figure would then end, and would have to wait again. So the alerts use the rules whose names end in `:held`. Each of
+# those rules keeps its last value until a leader is seen, or until the cluster has no managers left among the targets.
 groups:
   - name: quorate-records
     rules:
@@ -23,6 +28,39 @@ groups:
 
   - name: quorate-managers
     rules:
+      - record: cluster_kind:quorate_state_used_ratio:held
+        expr: >-
+          max by (cluster, kind) (quorate_state_bytes / quorate_state_limit_bytes)
+          or (cluster_kind:quorate_state_used_ratio:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      # A new leader counts the lag from zero. If the manager is still behind, the old value is therefore also held
+      # for two minutes after an election. A manager that is down is left out, because it has its own alert.
+      - record: cluster_manager:quorate_raft_lag_seconds:held
+        expr: >-
+          (
+            max by (cluster, manager) (
+              quorate_raft_lag_seconds
+              or cluster_manager:quorate_raft_lag_seconds:held
+                and on (cluster, manager) quorate_raft_lag_seconds > 0
+                and on (cluster) changes(quorate_raft_term[2m]) > 0
+            )
+            or (cluster_manager:quorate_raft_lag_seconds:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+          )
+          unless on (cluster, manager) label_replace(up{component="manager"} == 0, "manager", "$1", "name", "(.+)")
+      # The managers and workers that the leader lists for Prometheus. A leader of 0.7.0 has no such gauge.
+      - record: cluster_component_name:quorate_prometheus_target:held
+        expr: >-
+          max by (cluster, component, name) (
+            label_replace(label_replace(quorate_prometheus_target, "component", "$1", "kind", "(.*)"), "name", "$1", "target", "(.*)")
+          )
+          or (cluster_component_name:quorate_prometheus_target:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      # While a manager is down, Prometheus keeps the last list of targets that it got from that manager, and so
+      # goes on scraping processes that have left on purpose. A process has left if the leader has listed its name
+      # before, and now lists only other names. Any other process that does not respond is reported.
+      - record: cluster_component_name:quorate_prometheus_target:left
+        expr: >-
+          ((cluster_component_name:quorate_prometheus_target:left or max_over_time(cluster_component_name:quorate_prometheus_target:held[10m])) unless cluster_component_name:quorate_prometheus_target:held)
+          and on (cluster) cluster_component_name:quorate_prometheus_target:held
+          and on (cluster, component, name) up
       - alert: QuorateNoLeader
         expr: max by (cluster) (quorate_raft_has_leader) == 0 or sum by (cluster) (up{component="manager"}) == 0
         for: 1m
@@ -42,17 +80,18 @@ groups:
           summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: either the cluster is down, or it is not being monitored'
           runbook_url: docs/operations/runbook.md#quoratetargetsmissing
       - alert: QuorateManagerDown
-        expr: up{component="manager"} == 0
+        # If a manager has moved, an old list may still have its old address beside the new address.
+        expr: >-
+          up{component="manager"} == 0
+          unless on (cluster, component, name) cluster_component_name:quorate_prometheus_target:left
+          unless on (job, cluster, component, name) up == 1
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
           runbook_url: docs/operations/runbook.md#quoratemanagerdown
       - alert: QuorateManagerLagging
-        # A manager that is down has its own alert.
-        expr: >-
-          max by (cluster, manager) (quorate_raft_lag_seconds) > 30
-          unless on (cluster, manager) label_replace(up{component="manager"} == 0, "manager", "$1", "name", "(.+)")
+        expr: cluster_manager:quorate_raft_lag_seconds:held > 30
         for: 3m
         labels: { severity: warning }
         annotations:
@@ -103,7 +142,7 @@ groups:
           summary: 'The clocks of the managers of cluster {{ $labels.cluster }} are {{ humanizeDuration $value }} apart'
           runbook_url: docs/operations/runbook.md#quorateclockskew
       - alert: QuorateStateNearlyFull
-        expr: max by (cluster, kind) (quorate_state_bytes / quorate_state_limit_bytes) > 0.8
+        expr: cluster_kind:quorate_state_used_ratio:held > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -164,22 +203,34 @@ groups:
 
   - name: quorate-tasks
     rules:
+      - record: cluster_queue:quorate_queue_failing:held
+        expr: >-
+          max by (cluster, queue) (quorate_queue_failing)
+          or (cluster_queue:quorate_queue_failing:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_schedule:quorate_schedules_failing:held
+        expr: >-
+          max by (cluster, schedule) (quorate_schedules_failing)
+          or (cluster_schedule:quorate_schedules_failing:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster:quorate_tasks_longest_wait_seconds:held
+        expr: >-
+          max by (cluster) (quorate_tasks_longest_wait_seconds)
+          or (cluster:quorate_tasks_longest_wait_seconds:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
       - alert: QuorateHighQueueLatency
-        expr: max by (cluster) (quorate_tasks_longest_wait_seconds) > 600
+        expr: cluster:quorate_tasks_longest_wait_seconds:held > 600
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'A task of cluster {{ $labels.cluster }} has waited for {{ humanizeDuration $value }}'
           runbook_url: docs/operations/runbook.md#quoratehighqueuelatency
       - alert: QuorateScheduleFailing
-        expr: max by (cluster, schedule) (quorate_schedules_failing) > 0
+        expr: cluster_schedule:quorate_schedules_failing:held > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: 'Schedule {{ $labels.schedule }} of cluster {{ $labels.cluster }} is failing: its recent runs have not succeeded'
           runbook_url: docs/operations/runbook.md#quorateschedulefailing
       - alert: QuorateQueueFailing
-        expr: max by (cluster, queue) (quorate_queue_failing) > 0
+        expr: cluster_queue:quorate_queue_failing:held > 0
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -197,10 +248,39 @@ groups:
 
   - name: quorate-services
     rules:
+      - record: cluster_service:quorate_service_healthy_instances:held
+        expr: >-
+          max by (cluster, service) (quorate_service_healthy_instances)
+          or (cluster_service:quorate_service_healthy_instances:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_service:quorate_service_desired_instances:held
+        expr: >-
+          max by (cluster, service) (quorate_service_desired_instances)
+          or (cluster_service:quorate_service_desired_instances:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_service:quorate_service_blocked:held
+        expr: >-
+          max by (cluster, service) (quorate_service_blocked)
+          or (cluster_service:quorate_service_blocked:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_service:quorate_service_rollout_failed:held
+        expr: >-
+          max by (cluster, service) (quorate_service_rollout_state{state=~"failed|rollingBack"})
+          or (cluster_service:quorate_service_rollout_failed:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_service:quorate_service_rollout_failure_timestamp_seconds:held
+        expr: >-
+          max by (cluster, service) (quorate_service_rollout_failure_timestamp_seconds > 0)
+          or (cluster_service:quorate_service_rollout_failure_timestamp_seconds:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_service:quorate_service_instance_failures_total:held
+        expr: >-
+          max by (cluster, service) (quorate_service_instance_failures_total)
+          or (cluster_service:quorate_service_instance_failures_total:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      # A new leader counts the silence from zero, so the old value is also held for two minutes after an election.
+      - record: cluster:quorate_proxy_silent_seconds:held
+        expr: >-
+          max by (cluster) (quorate_proxy_silent_seconds or (cluster:quorate_proxy_silent_seconds:held and on (cluster) changes(quorate_raft_term[2m]) > 0))
+          or (cluster:quorate_proxy_silent_seconds:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
       - alert: QuorateServiceDown
         expr: >-
-          max by (cluster, service) (quorate_service_healthy_instances) == 0
-          and max by (cluster, service) (quorate_service_desired_instances) > 0
+          cluster_service:quorate_service_healthy_instances:held == 0
+          and cluster_service:quorate_service_desired_instances:held > 0
         for: 3m
         labels: { severity: critical }
         annotations:
@@ -208,8 +288,8 @@ groups:
           runbook_url: docs/operations/runbook.md#quorateservicedown
       - alert: QuorateServiceDegraded
         expr: >-
-          (max by (cluster, service) (quorate_service_healthy_instances) > 0)
-          < max by (cluster, service) (quorate_service_desired_instances)
+          (cluster_service:quorate_service_healthy_instances:held > 0)
+          < cluster_service:quorate_service_desired_instances:held
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -217,7 +297,7 @@ groups:
           runbook_url: docs/operations/runbook.md#quorateservicedegraded
       - alert: QuorateServiceBlocked
         expr: >-
-          max by (cluster, service) (quorate_service_blocked) == 1
+          cluster_service:quorate_service_blocked:held == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -226,8 +306,8 @@ groups:
       - alert: QuorateServiceRolloutFailed
         # A completed rollback is reported for an hour.
         expr: >-
-          max by (cluster, service) (quorate_service_rollout_state{state=~"failed|rollingBack"})
-          or time() - max by (cluster, service) (quorate_service_rollout_failure_timestamp_seconds > 0) < 3600
+          cluster_service:quorate_service_rollout_failed:held
+          or time() - cluster_service:quorate_service_rollout_failure_timestamp_seconds:held < 3600
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -236,14 +316,14 @@ groups:
       - alert: QuorateServiceCrashLooping
         # One lost node is out of the window before the alert fires.
         expr: >-
-          max by (cluster, service) (increase(quorate_service_instance_failures_total[10m])) > 3
+          increase(cluster_service:quorate_service_instance_failures_total:held[10m]) > 3
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: 'Instances of service {{ $labels.service }} of cluster {{ $labels.cluster }} keep failing'
           runbook_url: docs/operations/runbook.md#quorateservicecrashlooping
       - alert: QuorateProxySilent
-        expr: max by (cluster) (quorate_proxy_silent_seconds) > 60
+        expr: cluster:quorate_proxy_silent_seconds:held > 60
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -252,37 +332,57 @@ groups:
 
   - name: quorate-workers
     rules:
+      - record: cluster:quorate_tasks_stuck:held
+        expr: >-
+          max by (cluster) (quorate_tasks_stuck)
+          or (cluster:quorate_tasks_stuck:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster:quorate_nodes_lost:held
+        expr: >-
+          max by (cluster) (quorate_nodes{state="lost"})
+          or (cluster:quorate_nodes_lost:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_node:quorate_node_degraded:held
+        expr: >-
+          max by (cluster, node) (quorate_node_degraded)
+          or (cluster_node:quorate_node_degraded:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_node:quorate_node_failing:held
+        expr: >-
+          max by (cluster, node) (quorate_node_failing)
+          or (cluster_node:quorate_node_failing:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
       # A node whose worker was stopped is not counted: only silence makes a node lost.
       - alert: QuorateNodesLost
-        expr: max by (cluster) (quorate_nodes{state="lost"}) > 0
+        expr: cluster:quorate_nodes_lost:held > 0
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: '{{ $value }} nodes of cluster {{ $labels.cluster }} are lost: their workers stopped responding, so their tasks are moved to other nodes'
           runbook_url: docs/operations/runbook.md#quoratenodeslost
       - alert: QuorateNodeDegraded
-        expr: max by (cluster, node) (quorate_node_degraded) > 0
+        expr: cluster_node:quorate_node_degraded:held > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails tasks that other nodes complete'
           runbook_url: docs/operations/runbook.md#quoratenodedegraded
       - alert: QuorateNodeFailing
-        expr: max by (cluster, node) (quorate_node_failing) > 0
+        expr: cluster_node:quorate_node_failing:held > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: 'Node {{ $labels.node }} of cluster {{ $labels.cluster }} fails most tasks of one kind, so those tasks are waiting for another node before they use their last attempt'
           runbook_url: docs/operations/runbook.md#quoratenodefailing
       - alert: QuorateTasksStuck
-        expr: max by (cluster) (quorate_tasks_stuck) > 0
+        expr: cluster:quorate_tasks_stuck:held > 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: '{{ $value }} tasks of cluster {{ $labels.cluster }} are stuck: they were asked to stop, but are still running and holding their slots and keys'
           runbook_url: docs/operations/runbook.md#quoratetasksstuck
       - alert: QuorateWorkerDown
-        expr: up{component="worker"} == 0
+        # If a worker has moved, an old list may still have its old address beside the new address.
+        expr: >-
+          up{component="worker"} == 0
+          unless on (cluster, component, name) cluster_component_name:quorate_prometheus_target:left
+          unless on (job, cluster, component, name) up == 1
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -591,3 +591,165 @@ tests:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 6m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: [] }
+
+  - name: a service is down through two failovers, in each of which one evaluation sees no leader
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x40' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x3 0x11 1x24' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m2"}', values: '0x4 1x9 0x25' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="db"}', values: '1x3 stale _x11 1x24' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m2", service="db"}', values: '_x5 1x9 stale' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="db"}', values: '0x3 stale _x11 0x7 1x16' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m2", service="db"}', values: '_x5 0x9 stale' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 2m30s, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 3m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="db", severity="critical"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 7m30s
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="db", severity="critical"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 8m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="db", severity="critical"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: [] }
+
+  - name: the majority is lost while a service is down, and the service has been removed when a leader is back
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x60' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x9 0x29 1x20' }
+      - { series: 'quorate_service_desired_instances{cluster="c", name="m1", service="db"}', values: '1x9 stale' }
+      - { series: 'quorate_service_healthy_instances{cluster="c", name="m1", service="db"}', values: '0x9 stale' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 19m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceDown", alertstate="firing", cluster="c", service="db", severity="critical"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 21m, exp_samples: [] }
+
+  - name: a service exits every two minutes, and the leader changes every ten minutes
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x60' }
+      - { series: 'quorate_service_instance_failures_total{cluster="c", name="m1", service="db"}', values: '0 0 0 0 1 1 1 1 2 2 2 2 3 3 3 3 4 4 4 4 stale' }
+      - { series: 'quorate_service_instance_failures_total{cluster="c", name="m2", service="db"}', values: '_x20 5 5 5 5 6 6 6 6 7 7 7 7 8 8 8 8 9 9 9 9 stale' }
+      - { series: 'quorate_service_instance_failures_total{cluster="c", name="m3", service="db"}', values: '_x40 10 10 10 10 11 11 11 11 12 12 12 12 13 13 13 13 14 14 14 14 15 stale' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 26m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateServiceCrashLooping", alertstate="firing", cluster="c", service="db", severity="warning"}', value: 1 }
+
+  - name: a new leader counts the silence of the proxy from zero, and the proxy comes back later
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x40' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x9 0x30' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m2"}', values: '0x9 1x30' }
+      - { series: 'quorate_raft_term{cluster="c", name="m2"}', values: '1x9 2x30' }
+      - { series: 'quorate_proxy_silent_seconds{cluster="c", name="m1"}', values: '0+30x9 stale' }
+      - { series: 'quorate_proxy_silent_seconds{cluster="c", name="m2"}', values: '_x10 10+30x9 1x20' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateProxySilent", alertstate="firing", cluster="c", severity="critical"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 6m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateProxySilent", alertstate="firing", cluster="c", severity="critical"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 7m30s
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateProxySilent", alertstate="firing", cluster="c", severity="critical"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: [] }
+
+  - name: a dead manager keeps a stopped worker and itself in the targets, and another worker dies later
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x100' }
+      - { series: 'up{cluster="c", component="manager", name="m1", instance="alpha"}', values: '1x100' }
+      - { series: 'up{cluster="c", component="manager", name="m2", instance="beta"}', values: '1x3 0x96' }
+      - { series: 'up{cluster="c", component="worker", name="w1", instance="gamma"}', values: '1x9 0x90' }
+      - { series: 'up{cluster="c", component="worker", name="w2", instance="delta"}', values: '1x59 0x40' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m1"}', values: '1x100' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m2"}', values: '1x29 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w1"}', values: '1x9 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w2"}', values: '1x100' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 14m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateManagerDown", alertstate="firing", cluster="c", component="manager", name="m2", instance="beta", severity="warning"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 17m, exp_samples: [] }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 29m, exp_samples: [] }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 45m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateWorkerDown", alertstate="firing", cluster="c", component="worker", name="w2", instance="delta", severity="warning"}', value: 1 }
+
+  - name: dead processes are reported without a leader, but a worker that left before is not
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x19 0x40' }
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x60' }
+      - { series: 'up{cluster="c", component="manager", name="m2"}', values: '1x19 0x40' }
+      - { series: 'up{cluster="c", component="worker", name="w1"}', values: '1x9 0x50' }
+      - { series: 'up{cluster="c", component="worker", name="w2"}', values: '1x24 0x35' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m1"}', values: '1x19 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m2"}', values: '1x19 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w1"}', values: '1x9 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w2"}', values: '1x19 stale' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 28m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateManagerDown", alertstate="firing", cluster="c", component="manager", name="m2", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateWorkerDown", alertstate="firing", cluster="c", component="worker", name="w2", severity="warning"}', value: 1 }
+
+  - name: dead processes are reported after a manager of 0.7.0 has taken over
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x9 0x40' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m3"}', values: '0x9 1x40' }
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 0x40' }
+      - { series: 'up{cluster="c", component="manager", name="m3"}', values: '1x50' }
+      - { series: 'up{cluster="c", component="worker", name="w1"}', values: '1x9 0x40' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m1"}', values: '1x9 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m3"}', values: '1x9 stale' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w1"}', values: '1x9 stale' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 11m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateManagerDown", alertstate="firing", cluster="c", component="manager", name="m1", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateWorkerDown", alertstate="firing", cluster="c", component="worker", name="w1", severity="warning"}', value: 1 }
+
+  - name: a worker that the leader has never listed is reported, and the old address of a moved worker is not
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x20' }
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x20' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="manager", target="m1"}', values: '1x20' }
+      - { series: 'quorate_prometheus_target{cluster="c", name="m1", kind="worker", target="w1"}', values: '1x20' }
+      - { series: 'up{cluster="c", component="worker", name="w1", instance="old"}', values: '0x20' }
+      - { series: 'up{cluster="c", component="worker", name="w1", instance="new"}', values: '1x20' }
+      - { series: 'up{cluster="c", component="worker", name="w-renamed"}', values: '0x20' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 8m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateWorkerDown", alertstate="firing", cluster="c", component="worker", name="w-renamed", severity="warning"}', value: 1 }

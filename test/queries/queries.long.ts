@@ -428,6 +428,27 @@ situation('the proxy stops fetching its routes', {}, async (cluster, seen) => {
   seen.fires('ProxySilent');
 });
 
+situation('alerts go on through failovers and a lost majority', THREE, async (cluster, seen) => {
+  const { sim } = cluster;
+  await cluster.join('w1', 'a');
+  await cluster.deploy('web', { ports: ['http'], route: { host: 'shop.example' } });
+  await cluster.run(1, () => cluster.call('getTraefikConfig'));
+  cluster.kill('w1');
+  await cluster.run(7);
+  const alerts = ['ServiceDown', 'ServiceBlocked', 'NodesLost', 'ProxySilent'];
+  seen.fires(...alerts);
+  for (let count = 0; count < 3; count++) {
+    await cluster.restart(sim.leader);
+    for (const minutes of [0.5, 2]) {
+      await cluster.run(minutes);
+      seen.fires(...alerts);
+    }
+  }
+  for (const manager of sim.followers) sim.crash(manager);
+  await cluster.run(7);
+  seen.fires(...alerts, 'NoLeader', 'ManagerDown');
+});
+
 // The remaining situations need sockets or files. One scrape stands for several minutes of them.
 
 function hold(seen: Recording, minutes: number, ...targets: Target[]): void {

@@ -1,6 +1,7 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { Clock } from '../../shared/clock.js';
 import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.js';
+import { listScrapeTargets } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 import { listHandlers } from './queues.js';
 import { lacksState, toSamples } from './samples.js';
@@ -71,6 +72,17 @@ export function addLeaderMetrics(
     'nodes_lost_total',
     'Nodes that this manager declared lost',
     () => leaderCounts.nodesLost,
+  );
+  gauge(
+    'prometheus_target',
+    '1 for each manager and worker that Prometheus should scrape, by its kind and its name; on the leader only',
+    ['kind', 'target'],
+    () =>
+      replica.leadership === null
+        ? []
+        : listScrapeTargets(replica.members.managers, replica.state).map(
+            ({ component, name }): Sample => [{ kind: component, target: name }, 1],
+          ),
   );
   gauge(
     'raft_lag_seconds',

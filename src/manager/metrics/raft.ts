@@ -4,7 +4,11 @@ import { toSamples } from './samples.js';
 
 /** Adds this manager's role in Raft, the indexes of its log, and its elections. */
 export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
-  gauge('raft_is_leader', '1 while this manager is the leader', () => (replica.isLeader ? 1 : 0));
+  // A manager that has just won an election does not export a leader's figures yet. If this gauge
+  // were already 1, the shipped rules would take those missing figures for solved problems.
+  gauge('raft_is_leader', '1 while this manager is the leader', () =>
+    replica.leadership === null ? 0 : 1,
+  );
   gauge('raft_has_leader', '1 while this manager knows a leader', () =>
     replica.leaderId === 0 ? 0 : 1,
   );

@@ -8,6 +8,7 @@ import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/sta
 import { longestWaitSinceMs } from '../../cluster/state/walk.js';
 import type { MetricsPage } from '../../metrics/page.js';
 import { getStateLimit } from '../../model/settings.js';
+import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 import { lacksState, toSamples } from './samples.js';
 
@@ -42,8 +43,8 @@ export function addNodeHealth({ gauge }: MetricsPage, replica: Replica): void {
     () => {
       if (lacksState(replica)) return [];
       const counts = { ready: 0, draining: 0, lost: 0, stopped: 0 };
-      for (const { state, draining, stopping } of replica.state.nodes.values())
-        counts[state === 'lost' && (draining || stopping) ? 'stopped' : state] += 1;
+      for (const node of replica.state.nodes.values())
+        counts[isStoppedOnPurpose(node) ? 'stopped' : node.state] += 1;
       return toSamples('state', counts);
     },
   );

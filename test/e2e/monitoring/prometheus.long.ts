@@ -1,13 +1,13 @@
 /**
  * A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and
  * alerts when the leader is killed. It also sees the first failures of a handler, and has data for
- * every panel of the Grafana dashboard.
+ * every panel of the Grafana dashboard. No alert names a worker or manager that has left.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
+import { type Child, freePort } from '../../../src/cli/lib/children.js';
 import t from '../../exact-tap.js';
 import { DASHBOARD, RULES } from '../../unit/metrics/rules.js';
 import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
@@ -167,5 +167,22 @@ t.test(
       );
       t.pass(`"${title}" has data`);
     }
+
+    // Prometheus keeps the last list of the dead manager, so it goes on scraping what has left.
+    const untilDown = (expected: string) =>
+      waitFor(
+        `the alerts about dead processes to be "${expected}"`,
+        async () => ((await firing()).match(/Quorate(Manager|Worker)Down \w+/g) ?? []).join() === expected,
+        () => seen,
+      );
+    const dead = `m${(await cluster.killLeader()).serverId}`;
+    await cluster.local.stopOne(cluster.local.workers.get('w1') as Child);
+    await untilQuery('max(up{name="w1"})', 0);
+    // If the stopped worker raised an alert, that alert would fire before the killed worker's alert.
+    await cluster.killWorker('w2');
+    await untilDown(`QuorateManagerDown ${dead},QuorateWorkerDown w2`);
+    await client.managers.delete(dead);
+    await untilDown('QuorateWorkerDown w2');
+    t.match(await targets(), new RegExp(`manager ${dead} down.*worker w1 down`), 'both are still scraped');
   },
 );

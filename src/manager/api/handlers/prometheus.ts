@@ -1,5 +1,5 @@
 import type { ResponseOf } from '../../../protocol/http.js';
-import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
+import { listScrapeTargets } from '../../members/targets.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership, untilConsistent } from './reads.js';
@@ -12,24 +12,10 @@ export function prometheusHandlers({ replica, config }: HandlersOptions) {
     listTargets: async () => {
       requireLeadership(replica);
       await untilConsistent(replica, 'linearizable');
-      const { managers } = replica.members;
-      const isReplaced = ({ id }: ManagerEntry): boolean =>
-        managers.some(({ replaces }) => replaces === id);
-      const cluster = config.clusterId;
-      const nodes = [...replica.state.nodes.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-      return [
-        ...managers
-          .filter((entry) => hasJoined(entry) && !isReplaced(entry))
-          .map(({ api, name, labels }) =>
-            toTarget(api, { cluster, component: 'manager', name }, labels),
-          ),
-        // Lost nodes need an alert. A node stopped on purpose is removed or draining.
-        ...nodes.flatMap(({ id, metrics, labels, state, draining }) =>
-          metrics === null || (state === 'lost' && draining)
-            ? []
-            : [toTarget(`http://${metrics}`, { cluster, component: 'worker', name: id }, labels)],
-        ),
-      ];
+      return listScrapeTargets(replica.members.managers, replica.state).map(
+        ({ address, component, name, labels }) =>
+          toTarget(address, { cluster: config.clusterId, component, name }, labels),
+      );
     },
   });
 }

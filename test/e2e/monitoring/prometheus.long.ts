@@ -172,7 +172,8 @@ t.test(
     const untilDown = (expected: string) =>
       waitFor(
         `the alerts about dead processes to be "${expected}"`,
-        async () => ((await firing()).match(/Quorate(Manager|Worker)Down \w+/g) ?? []).join() === expected,
+        async () =>
+          ((await firing()).match(/Quorate(Manager|Worker)Down \w+/g) ?? []).join() === expected,
         () => seen,
       );
     const dead = `m${(await cluster.killLeader()).serverId}`;
@@ -183,6 +184,10 @@ t.test(
     await untilDown(`QuorateManagerDown ${dead},QuorateWorkerDown w2`);
     await client.managers.delete(dead);
     await untilDown('QuorateWorkerDown w2');
-    t.match(await targets(), new RegExp(`manager ${dead} down.*worker w1 down`), 'both are still scraped');
+    t.match(
+      await targets(),
+      new RegExp(`manager ${dead} down.*worker w1 down`),
+      'both are still scraped',
+    );
   },
 );

@@ -19,7 +19,7 @@ import { readContexts } from '../terminal/contexts.js';
 import type { RunningTask } from './describe.js';
 import type { ClusterFacts, Members, NodeFacts } from './facts.js';
 import type { Host } from './host.js';
-import { API_PORT, runsManager } from './layout.js';
+import { API_PORT, runsManager, STARTED } from './layout.js';
 
 const REQUEST_MS = 10_000;
 /** A call is repeated for this long while the cluster has no leader. */
@@ -37,7 +37,10 @@ interface Access {
 
 /** A local port for a manager's API. It also works where sshd forbids the forwarding of ports. */
 async function openRelay({ shell, machine }: Host): Promise<Server> {
-  const script = `exec 3<>/dev/tcp/${machine.address}/${API_PORT}
+  // If the file gives the machine a new address, the manager keeps the old address until it restarts.
+  const script = `address=${machine.address}; pattern=$'\\nlisten: "[[]?([^]"]+)]?:${API_PORT}"'
+if [[ -e ${STARTED} && $(<${STARTED}) =~ $pattern ]]; then address=\${BASH_REMATCH[1]}; fi
+exec 3<>/dev/tcp/$address/${API_PORT}
 cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
   const server = createServer((socket) => {
     const session = shell.open(script);

@@ -22,6 +22,7 @@ import { saveLogin } from '../terminal/ssh-tunnel.js';
 import { ClusterApi } from './api.js';
 import { hashFile } from './cache.js';
 import { describeInterruptions, describeStep } from './describe.js';
+import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './disks.js';
 import { refuseIfAny } from './errors.js';
 import {
   type ClusterFacts,
@@ -30,12 +31,19 @@ import {
   type Reached,
   type Unreached,
 } from './facts.js';
-import type { ClusterFile } from './file.js';
+import type { ClusterFile, Machine } from './file.js';
 import { POLL_MS } from './health.js';
 import { Host } from './host.js';
 import { runsManager, runsWorker } from './layout.js';
 import { ClusterLock } from './lock.js';
-import { checkReach, listNames, makePlan, type Plan, type Situation } from './plan.js';
+import {
+  checkReach,
+  describeUnreached,
+  listNames,
+  makePlan,
+  type Plan,
+  type Situation,
+} from './plan.js';
 import { planProbes, probePorts } from './ports.js';
 import { toReached } from './provision.js';
 import { openRelease } from './release.js';
@@ -43,7 +51,7 @@ import { getApiUrl } from './settings.js';
 import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
 
-export interface ApplyOptions {
+export interface ApplyOptions extends DiskOptions {
   readonly create: boolean;
   readonly dryRun: boolean;
   readonly timeoutMs: number;
@@ -62,26 +70,37 @@ export const getUserName = (): string =>
 export const createHolder = (): string =>
   `${getUserName()} (process ${process.pid}, run ${randomString(systemRandom, 6)})`;
 
-export async function applyCluster(file: ClusterFile, options: ApplyOptions): Promise<void> {
-  const missing = file.machines.filter(({ ssh }) => ssh === null);
+function requireDestinations(machines: readonly Machine[]): void {
+  const missing = machines.filter(({ ssh }) => ssh === null);
   if (missing.length > 0)
     throw invalidConfig(
       `these machines need the key ssh, such as ssh: root@one.example: ${listNames(missing)}`,
     );
+}
+
+export async function applyCluster(file: ClusterFile, options: ApplyOptions): Promise<void> {
+  requireDestinations(file.machines);
+  for (const name of options.replaceDisks)
+    if (!file.machines.some((machine) => machine.name === name))
+      throw new UsageError(`--replace-disk ${name}: the file has no such machine`);
   const release = await openRelease(file);
   const prepare = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
   const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
-  const { hosts, unreached } = await connectAll(file, sockets);
+  const { hosts, unreached } = await connectAll(file.machines, sockets);
   const lock = new ClusterLock(file.machines.filter(runsManager).length);
   const api = new ClusterApi([...hosts.values()]);
-  const context: RunContext = { ...options, file, release, hosts, api };
+  const context: RunContext = { ...options, file, release, hosts, api, lock };
   try {
     // This comes before the lock, because a machine that is listed twice would lock itself out.
-    refuseIfAny(checkReach({ reached: await readMachines(context), unreached }));
+    const answered = await readMachines(context);
+    refuseIfAny(checkReach(setAsideDiskless(answered, unreached, options)));
+    refuseIfAny(checkReplacedDisks(answered, options.replaceDisks));
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
-    const given = { unreached, prepare, version: release.version, create: options.create };
-    for (let hasStarted = false; ; hasStarted = true) {
-      const situation = { ...given, ...(await gatherFacts(context, hasStarted)), hasStarted };
+    const given = { prepare, version: release.version, create: options.create };
+    for (let hasStarted = false; ; ) {
+      const { reached, cluster } = await gatherFacts(context, hasStarted);
+      const machines = setAsideDiskless(reached, unreached, options);
+      const situation = { ...given, ...machines, cluster, hasStarted };
       const plan = makePlan(situation);
       refuseIfAny(plan.refusals);
       requireNewKeyFile(plan, options.recoveryKeyFile);
@@ -89,7 +108,9 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
       if (options.dryRun) return await finishDryRun(context, situation, plan);
       const runner = new StepRunner(context, situation);
       await runner.run(plan);
-      if (!plan.isPartial) return await finish(context, situation, plan, runner);
+      if (runner.hasRebooted) print('A reboot can change a machine, so the plan is made again.');
+      else if (plan.isPartial) hasStarted = true;
+      else return await finish(context, situation, plan, runner);
     }
   } finally {
     await api.close();
@@ -99,7 +120,35 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
   }
 }
 
-async function connectAll({ machines }: ClusterFile, sockets: string) {
+/** `quorate cluster login`: needs neither the package nor the lock, because it changes no machine. */
+export async function logInToCluster(file: ClusterFile): Promise<void> {
+  const managers = file.machines.filter(runsManager);
+  requireDestinations(managers);
+  const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
+  const { hosts, unreached } = await connectAll(managers, sockets);
+  const api = new ClusterApi([...hosts.values()]);
+  try {
+    const facts = await Promise.all([...hosts.values()].map((host) => host.readFacts()));
+    const clusters = new Set(facts.filter(({ hasData }) => hasData).map(({ cluster }) => cluster));
+    if (clusters.size === 0)
+      refuseIfAny([
+        ...unreached.map(describeUnreached),
+        'No machine that has answered has the data of a manager, so there is no cluster to log in to.',
+      ]);
+    if (clusters.size > 1)
+      refuseIfAny([
+        'The managers in the file belong to different clusters. Take the machines of the wrong cluster out of the file.',
+      ]);
+    for (const machine of unreached) printStderr(describeUnreached(machine));
+    await logIn({ api, file }, (await api.call('getCluster')).clusterId, null);
+  } finally {
+    await api.close();
+    for (const { shell } of hosts.values()) shell.close();
+    rmSync(sockets, { recursive: true, force: true });
+  }
+}
+
+async function connectAll(machines: readonly Machine[], sockets: string) {
   const limit = pLimit(CONNECTIONS_AT_ONCE);
   const open = (index: number, mayAsk: boolean) =>
     connect(machines[index]?.ssh as string, {
@@ -158,8 +207,8 @@ function isUnsettled(
   cluster: ClusterFacts,
   hasStarted: boolean,
 ): boolean {
-  const { unit, hasData } = machine.facts;
-  if (unit.state !== 'running' && unit.state !== 'starting') return false;
+  const { unit, hasData, isDiskMissing } = machine.facts;
+  if (isDiskMissing || (unit.state !== 'running' && unit.state !== 'starting')) return false;
   if (cluster.kind === 'led') return !hasData || findProblem(machine, unit, cluster) !== null;
   // Without the managers that are stopped, there may never be an election to wait for.
   const canStart = (other: Reached): boolean =>
@@ -240,7 +289,7 @@ async function finish(
 function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {
   for (const { name, nodeId } of volumes.filter(({ state }) => state === 'missing'))
     print(
-      `The volume ${name} is lost: ${nodeId} no longer has its data. Restore its files, or run quorate volumes delete ${name} to begin with an empty volume.`,
+      `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise restore its files, or run quorate volumes delete ${name} to begin with an empty volume.`,
     );
   if (next !== null)
     print(
@@ -250,7 +299,7 @@ function describeOutcome({ volumes, version: { next, release } }: LedCluster): v
 
 /** Keeps a login to this cluster that still works, so that a second run creates no token. */
 async function logIn(
-  { api, file }: RunContext,
+  { api, file }: Pick<RunContext, 'api' | 'file'>,
   clusterId: string,
   firstToken: string | null,
 ): Promise<void> {

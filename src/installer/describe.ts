@@ -50,7 +50,9 @@ export function describeInterruptions(tasks: readonly RunningTask[]): string[] {
 export function describeStep(step: Step): string {
   switch (step.kind) {
     case 'prepare':
-      return `Run the prepare script on ${step.machine.name}.`;
+      return step.hasRun
+        ? `Wait until ${step.machine.name} is back from the reboot that the prepare script has begun.`
+        : `Run the prepare script on ${step.machine.name}.`;
     case 'upload':
       return `Upload release ${getVersion(step.machines[0]?.wanted.release ?? '')} to ${listNames(step.machines)}.`;
     case 'check':

@@ -13,6 +13,13 @@ export class InstallError extends Error {
   }
 }
 
+/** `ssh` has lost its connection, so nobody knows how far the script on the machine has come. */
+export class ConnectionLost extends InstallError {
+  constructor(name: string, reason: string) {
+    super('machineFailed', `The connection to ${name} was lost (${reason}).`);
+  }
+}
+
 /** Prints all reasons, and ends the command if there is any. */
 export function refuseIfAny(reasons: readonly string[]): void {
   for (const reason of reasons) printStderr(formatErrorMessage('planRefused', reason));

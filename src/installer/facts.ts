@@ -33,6 +33,22 @@ export interface MachineRecord {
   readonly cluster: string | null;
 }
 
+/** A release that is on a machine. */
+export interface Build {
+  /** The name of its directory. */
+  readonly release: string;
+  /** The checksum of the package's files, however the package was compressed (release.ts). */
+  readonly contents: string;
+  /** The id of its Node.js. */
+  readonly runtime: string;
+}
+
+/** The machine in service on which a run has begun the `prepare` script with this checksum. */
+export interface Preparing {
+  readonly name: string;
+  readonly checksum: string;
+}
+
 export interface UnitFacts {
   /** crashing: the process has exited, and systemd will start it again. */
   readonly state: 'running' | 'starting' | 'stopping' | 'crashing' | 'stopped';
@@ -56,6 +72,8 @@ export interface MachineFacts {
   readonly traces: readonly string[];
   /** Whether the data directory belongs to a member. A directory that is only prepared does not. */
   readonly hasData: boolean;
+  /** Whether the machine has been a member, and the disk with its data is gone (disks.ts). */
+  readonly isDiskMissing: boolean;
   /** As in `MachineRecord`, but taken from the data if possible. */
   readonly cluster: string | null;
   /** Whether the directory is prepared to create a cluster, and its recovery key has been saved. */
@@ -65,7 +83,9 @@ export interface MachineFacts {
   readonly hasJoinToken: boolean;
   readonly unit: UnitFacts;
   readonly isEnabled: boolean;
+  readonly hasNeedrestartRule: boolean;
   readonly releases: readonly string[];
+  readonly builds: readonly Build[];
   readonly runtimes: readonly string[];
   /** What the next start will use. */
   readonly installed: Installation | null;
@@ -74,6 +94,9 @@ export interface MachineFacts {
   readonly rollback: Rollback | null;
   /** The checksum of the last `prepare` script that has succeeded. */
   readonly prepared: string | null;
+  /** The checksum of a `prepare` script that has ended in a reboot which no run has confirmed. */
+  readonly rebootedFor: string | null;
+  readonly preparing: Preparing | null;
 }
 
 /** A machine of the file that has answered. */
@@ -84,6 +107,8 @@ export interface Reached extends Machine {
 
 export interface Unreached extends Machine {
   readonly reason: string;
+  /** Set if the machine answers, but lacks its data disk. `reason` is then a whole message. */
+  readonly isDiskMissing?: true;
 }
 
 export type NodeFacts = Pick<NodeView, 'id' | 'state' | 'address' | 'stopping' | 'session'>;

@@ -9,8 +9,15 @@ import { JOINING, KEYS } from '../../storage/directory.js';
 import { shellQuote as quote } from '../protocol/run-text.js';
 import { formatToken, parseToken } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
-import { InstallError } from './errors.js';
-import type { Installation, MachineFacts, MachineRecord, Rollback, UnitFacts } from './facts.js';
+import { ConnectionLost, InstallError } from './errors.js';
+import type {
+  Installation,
+  MachineFacts,
+  MachineRecord,
+  Preparing,
+  Rollback,
+  UnitFacts,
+} from './facts.js';
 import type { Machine } from './file.js';
 import {
   formatFactsScript,
@@ -32,7 +39,10 @@ import {
   getUnit,
   HOLDER,
   JOIN_TOKEN,
+  NEEDRESTART_FILE,
+  PREPARE_REBOOT,
   PREPARED,
+  PREPARING,
   RECORDS,
   RELEASES,
   ROLLBACK,
@@ -40,7 +50,8 @@ import {
   RUNTIMES,
   runsManager,
 } from './layout.js';
-import { findBackupFolder, formatDropIn } from './settings.js';
+import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './prepare-script.js';
+import { findBackupFolder, formatDropIn, listManagerHosts, NEEDRESTART_RULE } from './settings.js';
 import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
 
 /** `config check`, and the agent that creates a cluster, read a token but do not use it. */
@@ -105,16 +116,28 @@ export class Host {
     return this.#run('read its log', script).catch(() => '');
   }
 
-  async prepare(path: string, checksum: string): Promise<void> {
-    const script = `mkdir -p ${ROOT}; cat >${ROOT}/prepare; chmod 700 ${ROOT}/prepare
-[ "$(sha256sum <${ROOT}/prepare)" = '${checksum}  -' ] || { echo 'The script arrived incomplete.' >&2; exit 1; }
-# The log lets the script finish if the connection is lost. A daemon must not inherit the lock.
-${ROOT}/prepare </dev/null >${ROOT}/prepare.log 2>&1 8>&- || { tail -n 20 ${ROOT}/prepare.log >&2; exit 1; }`;
-    await this.#change('run the prepare script', script, createReadStream(path));
+  /** Resolves with true if the script has begun a reboot. */
+  async prepare(path: string, checksum: string): Promise<boolean> {
+    const script = formatPrepareScript(checksum);
+    return (await this.#change('run the prepare script', script, createReadStream(path))) !== '';
+  }
+
+  async readRebootState(): Promise<RebootState> {
+    return (await this.#run('look for a reboot', REBOOT_STATE_SCRIPT)).trim() as RebootState;
   }
 
   async markPrepared(checksum: string): Promise<void> {
-    await this.#change('record the prepare script', `put ${PREPARED} 644 root ${checksum}`);
+    const script = `put ${PREPARED} 644 root ${checksum}; rm -f ${PREPARE_REBOOT}`;
+    await this.#change('record the prepare script', script);
+  }
+
+  /** Tells later runs which machine is being prepared, in case that machine does not come back. */
+  async notePreparing(preparing: Preparing | null): Promise<void> {
+    const script =
+      preparing === null
+        ? `rm -f ${PREPARING}`
+        : `mkdir -p ${ROOT}; put ${PREPARING} 644 root ${quote(JSON.stringify(preparing))}`;
+    await this.#change('record the progress of the prepare script', script);
   }
 
   /** `archive` is a compressed executable. */
@@ -181,7 +204,8 @@ ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >
     const script = `${this.#formatRecord(cluster)}
 ${backups === null ? '' : this.#formatBackupFolder(backups)}
 ${role === 'worker' ? this.#formatManagerLinks(settings) : ''}
-mkdir -p ${unitFile}.d /usr/local/bin
+mkdir -p ${unitFile}.d /usr/local/bin $(dirname ${NEEDRESTART_FILE})
+put ${NEEDRESTART_FILE} 644 root ${quote(NEEDRESTART_RULE)}
 put ${unitFile} 644 root "$(cat ${RELEASES}/${release}/node_modules/quorate/deploy/systemd/${this.#unit})"$'\\n'
 put ${unitFile}.d/cluster.conf 644 root ${quote(formatDropIn(role, settings))}
 put ${getSettingsFile(role)} 640 root:quorate ${quote(settings)}
@@ -194,7 +218,10 @@ systemctl daemon-reload`;
   #formatRecord(cluster: string | null): string {
     const { name, role } = this.machine;
     const record = quote(`${JSON.stringify({ name, role, cluster } satisfies MachineRecord)}\n`);
-    return `mkdir -p ${DATA_ROOT}\n${RECORDS.map((path) => `put ${path} 644 root ${record}`).join('\n')}`;
+    // The record on the data disk comes first, because the other record alone means a missing disk.
+    return `mkdir -p ${DATA_ROOT}\n${RECORDS.toReversed()
+      .map((path) => `put ${path} 644 root ${record}`)
+      .join('\n')}`;
   }
 
   #formatBackupFolder(path: string): string {
@@ -207,10 +234,10 @@ ${this.#asUser}test -w ${path} || chown ${this.#user} ${path}`;
    * links keep it findable, even if all managers are replaced before the worker restarts.
    */
   #formatManagerLinks(settings: string): string {
-    const names = [...(/^managers:.*$/m.exec(settings)?.[0] ?? '').matchAll(/https:\/\/([^"]+)/g)];
+    const names = listManagerHosts(settings).map((host) => host.replace(/[^A-Za-z0-9.-]/g, '_'));
     return `for keys in ${this.#data}/workers/*/*/keys.json; do
   [ -e "$keys" ] || continue
-  for name in ${names.map(([, host = '']) => host.replace(/[^A-Za-z0-9.-]/g, '_')).join(' ')}; do
+  for name in ${names.join(' ')}; do
     [ -e ${this.#data}/workers/$name ] || ln -s "$(basename "$(realpath "\${keys%/*/*}")")" ${this.#data}/workers/$name
   done
   break
@@ -323,10 +350,7 @@ exec 8>${BUSY}; fence`;
         `This run has lost its lock on ${name}, so it has stopped. Run the command again to continue.`,
       );
     throw result.code === SSH_FAILED
-      ? new InstallError(
-          'machineFailed',
-          `The connection to ${name} was lost (${summarize(result)}).`,
-        )
+      ? new ConnectionLost(name, summarize(result))
       : new InstallError(
           'machineFailed',
           `${name} could not ${what}`,

@@ -8,6 +8,7 @@ import {
 } from '../../storage/directory.js';
 import type { MachineFacts, UnitFacts } from './facts.js';
 import {
+  CACHE_FILES,
   CREATING,
   CURRENT,
   DATA_ROOT,
@@ -15,7 +16,10 @@ import {
   getSettingsFile,
   getUnit,
   JOIN_TOKEN,
+  NEEDRESTART_FILE,
+  PREPARE_REBOOT,
   PREPARED,
+  PREPARING,
   RECORDS,
   RELEASES,
   ROLES,
@@ -59,6 +63,19 @@ export function parseUnit(text: string): UnitFacts {
 export const formatTokensScript = (role: Role): string =>
   `grep -ahos 'quorate_admin_[a-z0-9_]*' ${getDataDir(role)}/${KEYS}/console ${getDataDir(role)}/agent/token || true`;
 
+/** Prints a line for each release. `hashContents` in release.ts computes the same checksum. */
+const LIST_BUILDS = `for release in $(ls ${RELEASES}); do (
+  cd ${RELEASES}/$release/node_modules/quorate || exit; shopt -s globstar dotglob
+  contents=$(sha256sum -- ** | grep -vE '${CACHE_FILES.source}' | sort | sha256sum | cut -c 1-64)
+  echo $release $contents $(basename $(dirname $(readlink ../../node)))
+); done`;
+
+/** Succeeds if the file system that /etc/fstab names for this directory is not mounted. */
+const formatIsUnmounted = (directory: string): string =>
+  `findmnt --fstab -nro TARGET | { while read -r target; do
+  [[ ${directory}/ = "\${target%/}"/* ]] && ! mountpoint -q "$target" && exit 0
+done; exit 1; }`;
+
 function listProbes(role: Role) {
   const data = getDataDir(role);
   const traces = ROLES.flatMap((each) => [
@@ -78,25 +95,30 @@ function listProbes(role: Role) {
     record: `cat ${RECORDS[0]} || cat ${RECORDS[1]}`,
     traces: `ls -d ${traces.join(' ')} ${DATA_ROOT}/{,*/}{${POSITION},${JOINING},workers}`,
     hasData: `${formatHasData(role)} && echo yes`,
+    lacksDisk: `[ -e ${RECORDS[0]} ] && { [ ! -e ${RECORDS[1]} ] || ${formatIsUnmounted(data)}; } && echo yes`,
     cluster: `grep -ao 'quorate_admin_[0-9a-f]*' ${data}/${KEYS}/console | cut -d_ -f3`,
     foundsCluster: `grep -q '"newClusterId":"' ${data}/${JOINING} && echo yes`,
     isCreating: `[ -e ${CREATING} ] && echo yes`,
     hasJoinToken: `[ -e ${JOIN_TOKEN} ] && echo yes`,
     unit: formatUnitScript(role),
     enabled: `systemctl is-enabled ${getUnit(role)}`,
+    hasNeedrestartRule: `[ -e ${NEEDRESTART_FILE} ] && echo yes`,
     releases: `ls ${RELEASES}`,
+    builds: LIST_BUILDS,
     runtimes: `ls ${RUNTIMES}`,
     installed: `[ -e ${CURRENT} ] && readlink ${CURRENT} && cat ${getSettingsFile(role)}`,
     started: `cat ${STARTED}`,
     rollback: `cat ${ROLLBACK}`,
     prepared: `cat ${PREPARED}`,
+    rebootedFor: `cat ${PREPARE_REBOOT}`,
+    preparing: `cat ${PREPARING}`,
   };
 }
 type Probe = keyof ReturnType<typeof listProbes>;
 
 /** Prints the output of each probe, followed by a zero byte. */
 export const formatFactsScript = (role: Role): string =>
-  `set +e\n${Object.values(listProbes(role))
+  `set +e +o pipefail\n${Object.values(listProbes(role))
     .map((probe) => `{ ${probe}; } 2>/dev/null; printf '\\0'`)
     .join('\n')}`;
 
@@ -120,6 +142,9 @@ export function parseFacts(
   const record: MachineFacts['record'] = json('record');
   const now = Number(word('now'));
   const isEnabled = word('enabled') === 'enabled';
+  const hasData = word('hasData') !== '';
+  // The record of the machine that has created the cluster may name no cluster.
+  const wasMember = record !== null && (record.cluster !== null || isEnabled);
   return {
     machineId: word('machineId'),
     system: word('system'),
@@ -129,7 +154,8 @@ export function parseFacts(
     freeMiB: { releases: Number(word('freeForReleases')), data: Number(word('freeForData')) },
     record,
     traces: lines('traces'),
-    hasData: word('hasData') !== '',
+    hasData,
+    isDiskMissing: wasMember && !hasData && word('lacksDisk') !== '',
     cluster: word('cluster') || (record?.cluster ?? null),
     // The unit is enabled only after the recovery key has been saved.
     isFounding: word('foundsCluster') !== '' && isEnabled,
@@ -137,11 +163,18 @@ export function parseFacts(
     hasJoinToken: word('hasJoinToken') !== '',
     unit: parseUnit(raw('unit')),
     isEnabled,
+    hasNeedrestartRule: word('hasNeedrestartRule') !== '',
     releases: lines('releases'),
+    builds: lines('builds').map((line) => {
+      const [release = '', contents = '', runtime = ''] = line.split(' ');
+      return { release, contents, runtime };
+    }),
     runtimes: lines('runtimes'),
     installed: installation('installed'),
     started: installation('started'),
     rollback: json('rollback'),
     prepared: word('prepared') || null,
+    rebootedFor: word('rebootedFor') || null,
+    preparing: json('preparing'),
   };
 }

@@ -9,6 +9,7 @@ import { createTokenFile } from '../terminal/token-file.js';
 import { createHolder } from './apply.js';
 import { hashFile } from './cache.js';
 import { checkMachines } from './checks.js';
+import { checkReplacedDisks, describeMissingDisk } from './disks.js';
 import { InstallError, refuseIfAny } from './errors.js';
 import { getVersion, isOlder, type Reached, type UnitFacts } from './facts.js';
 import type { ClusterFile, Machine } from './file.js';
@@ -18,6 +19,7 @@ import { API_PORT, runsManager } from './layout.js';
 import { ClusterLock } from './lock.js';
 import { listChanges, listNames } from './plan.js';
 import { findOpen, planProbes, probePorts } from './ports.js';
+import { runPrepare } from './prepare.js';
 import {
   beginChange,
   type Change,
@@ -37,6 +39,9 @@ export interface InstallOptions {
   readonly out: string | undefined;
   readonly recoveryKeyFile: string | undefined;
   readonly timeoutMs: number;
+  /** Whether the user has said that the machine's data disk has died. */
+  readonly replaceDisk: boolean;
+  readonly commandLine: string;
 }
 
 export async function installMachine(
@@ -57,11 +62,18 @@ export async function installMachine(
     const machine = await read();
     const { facts, wanted } = machine;
     const others = file.machines.filter((other) => runsManager(other) && other !== listed);
+    if (options.replaceDisk) refuseIfAny(checkReplacedDisks([machine], [name]));
+    else if (facts.isDiskMissing)
+      refuseIfAny([describeMissingDisk(machine, `${options.commandLine} --replace-disk`)]);
     refuseIfAny(checkRequest(machine, options));
     const checksum = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
     if (checksum !== null && checksum !== facts.prepared) {
-      report(machine, 'running the prepare script');
-      await host.prepare(file.prepare as string, checksum);
+      const isRebooting = await runPrepare(host, facts, file.prepare as string, checksum);
+      if (isRebooting)
+        throw new InstallError(
+          'machineFailed',
+          `The prepare script is rebooting ${name}. Run the command again when the machine has booted. The script will not be repeated.`,
+        );
       await host.markPrepared(checksum);
     }
     const change: Change = {
@@ -177,6 +189,7 @@ async function enter(
   options: InstallOptions,
 ): Promise<void> {
   const { create, token, out, recoveryKeyFile } = options;
+  if (facts.isDiskMissing) await host.stopIfEmpty();
   await host.install(wanted, facts.record?.cluster ?? null);
   if (!create) {
     report(host.machine, 'joining the cluster');

@@ -38,6 +38,8 @@ while read -r -t ${SILENCE_SECONDS}; do :; done`;
 
 export class ClusterLock {
   readonly #sessions = new Map<Host, Session>();
+  /** The machines that count as held although a reboot may have ended their sessions. */
+  readonly #excused = new Set<Host>();
   readonly #managerCount: number;
   readonly #timer = setInterval(() => {
     for (const { stdin } of this.#sessions.values()) stdin.write('\n');
@@ -55,6 +57,23 @@ export class ClusterLock {
     await Promise.all(sorted.filter((host) => !this.#sessions.has(host)).map((h) => this.#lock(h)));
   }
 
+  /**
+   * Runs `work`, which resolves with true if the machine has rebooted. A reboot ends the machine's
+   * lock, so the lock is then taken again. Meanwhile the machine still counts towards the majority,
+   * or the reboots of two new machines would stop the prepare script of the third machine.
+   */
+  async keepThroughReboot(host: Host, work: () => Promise<boolean>): Promise<boolean> {
+    this.assertHeld();
+    this.#excused.add(host);
+    try {
+      const hasRebooted = await work();
+      if (hasRebooted) await this.#lock(host);
+      return hasRebooted;
+    } finally {
+      this.#excused.delete(host);
+    }
+  }
+
   async #lock(host: Host): Promise<void> {
     const session = host.shell.open(formatScript(host.holder));
     const { value } = await createInterface(session.stdout)[Symbol.asyncIterator]().next();
@@ -69,7 +88,8 @@ export class ClusterLock {
   }
 
   assertHeld(): void {
-    const held = [...this.#sessions.keys()].filter(({ machine }) => runsManager(machine));
+    const hosts = new Set([...this.#sessions.keys(), ...this.#excused]);
+    const held = [...hosts].filter(({ machine }) => runsManager(machine));
     if (this.#managerCount > 0 && held.length < majority(this.#managerCount))
       throw new InstallError(
         'clusterLocked',

@@ -39,7 +39,7 @@ import {
 } from './facts.js';
 import type { Machine } from './file.js';
 import { runsManager, runsWorker } from './layout.js';
-import { getApiUrl, listChangedSettings } from './settings.js';
+import { getApiUrl, hasMoved, listChangedSettings, listManagerHosts } from './settings.js';
 
 export interface Situation {
   /** In the order of the file. */
@@ -62,8 +62,14 @@ export interface Start {
 }
 
 export type Step =
-  /** `isServing`: the script could disturb running work, so it runs on one such machine at a time. */
-  | { readonly kind: 'prepare'; readonly machine: Reached; readonly isServing: boolean }
+  | {
+      readonly kind: 'prepare';
+      readonly machine: Reached;
+      /** The script could disturb running work, so it runs on one such machine at a time. */
+      readonly isServing: boolean;
+      /** The script has ended in a reboot in an earlier run, so this run only waits for the machine. */
+      readonly hasRun: boolean;
+    }
   | { readonly kind: 'upload' | 'check'; readonly machines: readonly Reached[] }
   | { readonly kind: 'backup' }
   | { readonly kind: 'start'; readonly starts: readonly Start[] }
@@ -94,8 +100,12 @@ const NOTHING: Plan = { refusals: [], steps: [], skipped: [], notes: [], isParti
 const refuse = (...refusals: string[]): Plan => ({ ...NOTHING, refusals });
 export const listNames = (machines: readonly { readonly name: string }[]): string =>
   machines.map(({ name }) => name).join(', ');
-const describeUnreached = ({ name, reason }: Unreached): string =>
-  `${name} cannot be reached over SSH (${reason}).`;
+export const describeUnreached = ({ name, reason, isDiskMissing }: Unreached): string =>
+  isDiskMissing ? reason : `${name} cannot be reached over SSH (${reason}).`;
+const describeSkipped = (machine: Unreached): string =>
+  machine.isDiskMissing
+    ? `${machine.name} is skipped. ${machine.reason}`
+    : `${describeUnreached(machine)} It is skipped.`;
 
 /** The refusals that need no answer from the cluster. A run checks them before it takes the lock. */
 export function checkReach(situation: Pick<Situation, 'reached' | 'unreached'>): readonly string[] {
@@ -105,7 +115,7 @@ export function checkReach(situation: Pick<Situation, 'reached' | 'unreached'>):
   if (count >= majority(total)) return checkMachines(reached);
   return [
     ...unreached.map(describeUnreached),
-    `Only ${count} of the ${total} managers' machines have answered. A run needs a majority of them, so that two runs cannot change the cluster at once.`,
+    `Only ${count} of the ${total} managers' machines can be used. A run needs a majority of them, so that two runs cannot change the cluster at once.`,
   ];
 }
 
@@ -183,6 +193,15 @@ function planCreation(situation: Situation): Plan {
 const needsPrepare = ({ prepare }: Situation, { facts }: Reached): boolean =>
   prepare !== null && facts.prepared !== prepare;
 
+const hasRebooted = ({ prepare }: Situation, { facts }: Reached): boolean =>
+  prepare !== null && facts.rebootedFor === prepare;
+
+/** Whether an earlier run has begun the prepare script on this machine while it was in service. */
+const wasBeingPrepared = ({ reached, prepare }: Situation, { name }: Machine): boolean =>
+  reached.some(
+    ({ facts }) => facts.preparing?.name === name && facts.preparing.checksum === prepare,
+  );
+
 /** The steps that come before any restart. `changing` will start with their wanted installation. */
 function planPreparation(
   situation: Situation,
@@ -193,25 +212,40 @@ function planPreparation(
   return [
     ...situation.reached
       .filter((machine) => needsPrepare(situation, machine))
-      .map((machine): Step => ({ kind: 'prepare', machine, isServing: isServing(machine) })),
+      .map((machine) => ({ machine, hasRun: hasRebooted(situation, machine) }))
+      // A machine that is rebooting must be back before the script can reboot the next machine.
+      .sort((a, b) => Number(b.hasRun) - Number(a.hasRun))
+      .map((step): Step => ({ kind: 'prepare', ...step, isServing: isServing(step.machine) })),
     ...(lacking.length > 0 ? [{ kind: 'upload', machines: lacking } as const] : []),
     ...(changing.length > 0 ? [{ kind: 'check', machines: changing } as const] : []),
   ];
 }
 
+const isMoving = ({ facts, wanted }: Reached): boolean => hasMoved(facts, wanted.settings);
+
+/** A manager with a new address finds the other managers only if one of them has kept its address. */
+function canMoveManagers({ reached, unreached }: Situation): boolean {
+  const members = reached.filter((machine) => runsManager(machine) && machine.facts.hasData);
+  return !members.every(isMoving) || (members.length === 1 && !unreached.some(runsManager));
+}
+
 function planRevival(situation: Situation, voters: readonly string[] | null): Plan {
   const { reached, hasStarted } = situation;
-  const stopped = reached.filter(
-    (machine) =>
-      runsManager(machine) && machine.facts.hasData && machine.facts.unit.state !== 'running',
-  );
+  // A manager whose old address has vanished keeps running, but nobody can reach it.
+  const isDown = (machine: Reached): boolean =>
+    machine.facts.unit.state !== 'running' || (isMoving(machine) && canMoveManagers(situation));
+  const stopped = reached.filter((m) => runsManager(m) && m.facts.hasData && isDown(m));
   if (hasStarted || stopped.length === 0) return refuse(...explainNoLeader(situation, voters));
   const starts = stopped.map((machine): Start => {
     const { wanted, facts } = machine;
     const { installed, rollback } = facts;
     // Another release must wait until the cluster has said which releases can read its data.
-    const keepsRelease = installed === null || installed.release === wanted.release;
-    return { machine, installation: keepsRelease ? wanted : (rollback ?? installed) };
+    if (installed === null || installed.release === wanted.release)
+      return { machine, installation: wanted };
+    const previous = rollback ?? installed;
+    // The previous settings are of no use if they have an address that the machine has lost.
+    const { settings } = isMoving(machine) ? wanted : previous;
+    return { machine, installation: { release: previous.release, settings } };
   });
   const changing = starts.filter(isChange).map(({ machine }) => machine);
   return {
@@ -248,6 +282,10 @@ function explainNoLeader(situation: Situation, known: readonly string[] | null):
     return [
       `The cluster has no leader, because most of its managers have empty disks: ${listNames(empty)}. If those disks are only unmounted, mount them. If they are lost, run quorate recover on the machine that has the newest data (${listNames(survivors)}), and then run this command again. A recovery can lose the latest writes, so read docs/operations/runbook.md first.`,
     ];
+  if (survivors.length > 1 && survivors.every(isMoving))
+    return [
+      `The cluster has no leader, and the file gives all of its managers new addresses, at which they would not find each other: ${listNames(survivors)}. Give the machines their old addresses back, in addition to the new ones, and run the command again. It will then move one manager at a time.`,
+    ];
   const omitted = voters.filter((name) => ![...reached, ...unreached].some((m) => m.name === name));
   return [
     ...silent.map(describeUnreached),
@@ -275,6 +313,14 @@ export function listChanges({ facts, wanted }: Reached): string[] {
 const changesRelease = ({ facts, wanted }: Reached): boolean =>
   facts.hasData && (facts.started ?? facts.installed)?.release !== wanted.release;
 
+/** A worker learns the new address of a manager from the other managers, unless there are none. */
+function hasLostOnlyManager(machine: Reached, { managers }: LedCluster): boolean {
+  const { facts, wanted } = machine;
+  if (runsManager(machine) || managers.length > 1 || facts.installed === null) return false;
+  const known = listManagerHosts(facts.installed.settings);
+  return !listManagerHosts(wanted.settings).some((host) => known.includes(host));
+}
+
 /** What a machine needs in a cluster that has a leader. */
 type Need = 'join' | 'removed' | 'start' | 'restart' | 'confirm' | 'update' | 'nothing';
 
@@ -287,9 +333,11 @@ function findNeed(machine: Reached, cluster: LedCluster): Need {
   const isDown = runsManager(machine) ? !isConnected(cluster, name) : !isHealthy;
   if (isDown || facts.unit.state !== 'running') return 'start';
   const lacksWorker = runsWorker(machine) && (findNode(cluster, name)?.state ?? 'lost') === 'lost';
-  if (lacksWorker || listChanges(machine).length > 0) return 'restart';
+  if (lacksWorker || listChanges(machine).length > 0 || hasLostOnlyManager(machine, cluster))
+    return 'restart';
   if (facts.rollback !== null || (runsManager(machine) && facts.hasJoinToken)) return 'confirm';
-  return isSame(facts.installed, wanted) && facts.isEnabled ? 'nothing' : 'update';
+  const isComplete = facts.isEnabled && facts.hasNeedrestartRule;
+  return isSame(facts.installed, wanted) && isComplete ? 'nothing' : 'update';
 }
 
 const toStart = (machines: readonly Reached[]): Step[] =>
@@ -322,8 +370,14 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
       isVoter(manager) && manager.silentMs > 0 && !reached.some((m) => m.name === manager.name),
   );
   const isServing = (machine: Reached): boolean =>
-    !['join', 'start', 'removed'].includes(needs.get(machine) as Need) &&
-    findProblem(machine, machine.facts.unit, cluster) === null;
+    (hasRebooted(situation, machine) && wasBeingPrepared(situation, machine)) ||
+    (!['join', 'start', 'removed'].includes(needs.get(machine) as Need) &&
+      findProblem(machine, machine.facts.unit, cluster) === null);
+  // The script may have rebooted or broken this machine, and would do the same to the next machine.
+  const absent = unreached.filter((machine) => wasBeingPrepared(situation, machine));
+  const postponed = reached.filter(
+    (m) => absent.length > 0 && isServing(m) && needsPrepare(situation, m),
+  );
   // A prepare script can cut a manager off, so it counts as a restart. The script may be what has
   // broken the manager that is down.
   const unprepared = reached.filter(
@@ -336,10 +390,14 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
     ...having('restart', (m) => runsManager(m) || changesRelease(m)),
     ...unprepared,
   ];
-  const held = lost.length > 0 ? reached.filter((machine) => disturbed.includes(machine)) : [];
+  const mustWait = lost.length > 0 || postponed.length > 0;
+  const held = mustWait
+    ? reached.filter((m) => postponed.includes(m) || disturbed.includes(m))
+    : [];
   const restarts = having('restart', (machine) => !held.includes(machine));
   const changing = [...having('join'), ...having('start'), ...restarts];
-  const isLate = (machine: Reached): boolean => isWorker(machine) && changesRelease(machine);
+  const isLate = (machine: Reached): boolean =>
+    isWorker(machine) && (changesRelease(machine) || hasLostOnlyManager(machine, cluster));
   const voters = countVotersAfterJoins(cluster, having('join', runsManager));
   const rank = ({ name, facts }: Reached): number =>
     findManager(cluster, name)?.role === 'leader' ? 2 : Number(facts.rollback === null);
@@ -350,7 +408,10 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
     isWiped: (findManager(cluster, machine.name) ?? findNode(cluster, machine.name)) !== undefined,
   });
   const toRestart = (machine: Reached): Step => {
-    const changes = listChanges(machine);
+    const changes = [
+      ...listChanges(machine),
+      ...(hasLostOnlyManager(machine, cluster) ? ['the only manager has a new address'] : []),
+    ];
     const manager = findManager(cluster, machine.name);
     return {
       kind: 'restart',
@@ -387,7 +448,7 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
       ...having('update').map((machine): Step => ({ kind: 'update', machine })),
     ],
     skipped: [
-      ...unreached.map((machine) => `${describeUnreached(machine)} It is skipped.`),
+      ...unreached.map(describeSkipped),
       ...having('removed').map(
         ({ name }) =>
           `${name} has been removed from the cluster, and its old data cannot be used again. Take ${name} out of the file, or uninstall Quorate there so that it can join as a new machine.`,
@@ -395,7 +456,9 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
       ...(held.length === 0
         ? []
         : [
-            `The changes of ${listNames(held)} must wait, because these managers are down: ${listNames(lost)}. Repair or remove them first.`,
+            lost.length > 0
+              ? `The changes of ${listNames(held)} must wait, because these managers are down: ${listNames(lost)}. Repair or remove them first.`
+              : `The changes of ${listNames(held)} must wait, because ${listNames(absent)} has not come back from the prepare script. Repair that machine, correct the script, or take the machine out of the file.`,
           ]),
     ],
     notes: [...describeOmitted(situation, cluster), ...describeManagerCount(situation)],

@@ -16,6 +16,16 @@ import { formatSettings } from './settings.js';
 /** The checks refuse a machine of another architecture before anything is uploaded to it. */
 const getArchitecture = ({ system }: MachineFacts) => findArchitecture(system) ?? 'x64';
 
+/** If the machine already has the release under another name, the machine keeps that directory. */
+function chooseDirectory(facts: MachineFacts, release: Release): string {
+  const architecture = getArchitecture(facts);
+  const same = facts.builds
+    .filter((build) => release.matches(build, architecture))
+    .map((build) => build.release);
+  const running = (facts.started ?? facts.installed)?.release;
+  return same.find((name) => name === running) ?? same[0] ?? release.getId(architecture);
+}
+
 export const toReached = (
   machine: Machine,
   facts: MachineFacts,
@@ -25,7 +35,7 @@ export const toReached = (
   ...machine,
   facts,
   wanted: {
-    release: release.getId(getArchitecture(facts)),
+    release: chooseDirectory(facts, release),
     settings: formatSettings(machine, file.machines),
   },
 });

@@ -21,8 +21,9 @@ import { packageRoot } from '../shared/package.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
 import { InstallError } from './errors.js';
-import { isOlder } from './facts.js';
+import { type Build, isOlder } from './facts.js';
 import { ARCHITECTURES, type Architecture, type ClusterFile } from './file.js';
+import { CACHE_FILES } from './layout.js';
 import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
 /** The scripts in host.ts work with this release and all later ones. */
@@ -32,6 +33,8 @@ export interface Release {
   readonly version: string;
   /** The name of its directory on a machine. It is the same on every colleague's computer. */
   getId(architecture: Architecture): string;
+  /** Whether a machine's build is this release, even if its package was compressed differently. */
+  matches(build: Build, architecture: Architecture): boolean;
   getRuntime(architecture: Architecture): Runtime;
   /** Returns the path of a .tar.gz with node_modules, which fits every architecture. */
   pack(): Promise<string>;
@@ -72,16 +75,21 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
     runtimes.set(architecture, await openRuntime(architecture, file.node[architecture]));
   const getRuntime = (architecture: Architecture): Runtime => runtimes.get(architecture) as Runtime;
   let packed: Promise<string> | null = null;
+  // The pinned Node.js is left out, or a colleague with a newer command would restart everything.
+  const getOwnNode = (architecture: Architecture): string =>
+    file.node[architecture] === undefined ? '' : getRuntime(architecture).id;
+  const toId = (node: string): string => `${version}-${sha256(checksum + node).slice(0, 12)}`;
+  const contents = hashContents(files);
   return {
     version,
     getRuntime,
-    getId(architecture) {
-      // The pinned Node.js is left out, or a colleague with a newer command would restart everything.
-      const node = file.node[architecture] === undefined ? '' : getRuntime(architecture).id;
-      return `${version}-${createHash('sha256')
-        .update(checksum + node)
-        .digest('hex')
-        .slice(0, 12)}`;
+    getId: (architecture) => toId(getOwnNode(architecture)),
+    matches(build, architecture) {
+      const node = getOwnNode(architecture);
+      if (build.release === toId(node)) return true;
+      // If the key `node` has been taken out of the file, the machine must get the pinned Node.js.
+      const hasNode = node === '' ? build.release !== toId(build.runtime) : build.runtime === node;
+      return hasNode && build.contents === contents;
     },
     pack: () =>
       (packed ??= getCached(`quorate-${version}-${checksum.slice(0, 12)}.tar.gz`, (directory) =>
@@ -89,6 +97,18 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
       )),
   };
 }
+
+const sha256 = (data: string | Buffer): string => createHash('sha256').update(data).digest('hex');
+
+/** The same checksum as `sha256sum FILES | sort | sha256sum` gives on a machine (inspect.ts). */
+const hashContents = (files: ReadonlyMap<string, Buffer>): string =>
+  sha256(
+    [...files]
+      .filter(([name]) => !CACHE_FILES.test(name))
+      .map(([name, content]) => `${sha256(content)}  ${name}\n`)
+      .sort()
+      .join(''),
+  );
 
 const fetchPackage = (version: string): Promise<string> =>
   getCached(`quorate-${version}.tgz`, async (directory) => {

@@ -1,12 +1,16 @@
 /** The files that a machine gets from cluster.yaml. The same input always gives the same text. */
+import type { MachineFacts } from './facts.js';
 import type { Machine, SettingValue } from './file.js';
+import { formatHasData } from './inspect.js';
 import {
   API_PORT,
   CURRENT,
   formatAddress,
+  getDataDir,
   getSettingsFile,
   JOIN_TOKEN,
   METRICS_PORT,
+  RECORDS,
   type Role,
   runsManager,
   runsWorker,
@@ -61,6 +65,22 @@ export function listChangedSettings(running: string, wanted: string): string[] {
     .sort();
 }
 
+/** Whether `wanted` gives the machine another address than the address that its process has. */
+export function hasMoved({ started, installed }: MachineFacts, wanted: string): boolean {
+  const running = started ?? installed;
+  return running !== null && listChangedSettings(running.settings, wanted).includes('advertise');
+}
+
+/** The addresses of the managers in the settings of a worker, each with its port. */
+export const listManagerHosts = (settings: string): string[] =>
+  [...(toLines(settings).get('managers') ?? '').matchAll(/https:\/\/([^"]+)/g)].map(
+    ([, host = '']) => host,
+  );
+
+/** Keeps needrestart from restarting Quorate after a library update, which would interrupt tasks. */
+export const NEEDRESTART_RULE =
+  '$nrconf{override_rc}{qr(^quorate-(agent|manager|worker)\\.service$)} = 0;\n';
+
 export const findBackupFolder = (settings: string): string | null =>
   /^backupTo: *"?([\w./@+-]+)"? *$/m.exec(settings)?.[1] ?? null;
 
@@ -68,6 +88,8 @@ export const findBackupFolder = (settings: string): string | null =>
 export function formatDropIn(role: Role, settings: string): string {
   const backups = role === 'manager' ? findBackupFolder(settings) : null;
   return `${HEADER}[Service]
+# Without its data disk, the process must not begin anew. It starts by itself once the disk is back.
+ExecStartPre=+/bin/sh -c '[ -e ${RECORDS[1]} ] || ${formatHasData(role)} || { echo "The data in ${getDataDir(role)} is missing. Is the disk mounted? If the disk has died, quorate cluster apply will tell you how to continue." >&2; exit 1; }'
 # Records which release and settings the process really has, for the next quorate cluster apply.
 ExecStartPre=-+/bin/sh -c 'umask 077; { readlink ${CURRENT}; cat ${getSettingsFile(role)}; } >${STARTED}'
 ${backups === null ? '' : `ReadWritePaths=-${backups}\n`}`;

@@ -38,6 +38,8 @@ export interface Session {
 
 export interface Shell {
   open(script: string): Session;
+  /** Ends all scripts, and opens a new connection. Resolves with null, or with the message of `ssh`. */
+  reconnect(): Promise<string | null>;
   close(): void;
 }
 
@@ -98,6 +100,7 @@ function openScript(command: string, args: readonly string[], script: string): S
 
 export const localShell: Shell = {
   open: (script) => openScript('sh', ['-c', AS_ROOT, READER], script),
+  reconnect: async () => null,
   close() {},
 };
 
@@ -132,21 +135,28 @@ export async function connect(
     destination,
     command,
   ];
-  const master = toSession(spawn('ssh', toArgs(true, `echo ${MARKER.trim()}; echo; cat`)));
-  const failure = await Promise.race([once(master.stdout, 'data').then(() => null), master.ended]);
-  if (failure !== null) return summarize(failure);
-  const sessions = new Set([master]);
-  return {
-    open(script) {
-      const session = openScript('ssh', toArgs(false, `sh -c '${AS_ROOT}' '${READER}'`), script);
-      sessions.add(session);
-      void session.ended.then(() => sessions.delete(session));
-      return session;
+  const sessions = new Set<Session>();
+  const track = (session: Session): Session => {
+    sessions.add(session);
+    void session.ended.then(() => sessions.delete(session));
+    return session;
+  };
+  const shell: Shell = {
+    open: (script) =>
+      track(openScript('ssh', toArgs(false, `sh -c '${AS_ROOT}' '${READER}'`), script)),
+    async reconnect() {
+      shell.close();
+      // The previous connection must have given up its socket.
+      await Promise.all([...sessions].map(({ ended }) => ended));
+      const args = toArgs(true, `echo ${MARKER.trim()}; echo; cat`);
+      const { stdout, ended } = track(toSession(spawn('ssh', args)));
+      return Promise.race([once(stdout, 'data').then(() => null), ended.then(summarize)]);
     },
     close() {
       for (const session of sessions) session.kill();
     },
   };
+  return (await shell.reconnect()) ?? shell;
 }
 
 /** The last lines of stderr, which hold the reason. */

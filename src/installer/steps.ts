@@ -26,8 +26,10 @@ import type { ClusterFile } from './file.js';
 import { report, waitFor, waitForUnit } from './health.js';
 import type { Host } from './host.js';
 import { runsManager, runsWorker } from './layout.js';
+import type { ClusterLock } from './lock.js';
 import { listNames, type Plan, type Situation, type Start, type Step } from './plan.js';
 import { planProbes, probePorts } from './ports.js';
+import { awaitReboot, runPrepare } from './prepare.js';
 import {
   awaitChange,
   beginChange,
@@ -41,6 +43,7 @@ import {
   upload,
 } from './provision.js';
 import type { Release } from './release.js';
+import { hasMoved } from './settings.js';
 
 const JOIN_TOKEN_TTL = '10m';
 const JOIN_ROLES = { agent: 'admin', manager: 'manager', worker: 'worker' } as const;
@@ -52,6 +55,7 @@ export interface RunContext {
   readonly release: Release;
   readonly hosts: ReadonlyMap<string, Host>;
   readonly api: ClusterApi;
+  readonly lock: ClusterLock;
   /** How long one machine may take to become healthy. */
   readonly timeoutMs: number;
   readonly recoveryKeyFile: string | undefined;
@@ -63,6 +67,8 @@ export class StepRunner {
   readonly failures: InstallError[] = [];
   /** Set if this run has created the cluster. */
   firstToken: string | null = null;
+  /** Set if a prepare script has rebooted a machine. The other steps are then left to a new plan. */
+  hasRebooted = false;
   readonly #context: RunContext;
   readonly #situation: Situation;
   readonly #limit = pLimit(MACHINES_AT_ONCE);
@@ -78,9 +84,12 @@ export class StepRunner {
       await packFor(machine, this.#context.release);
     // The prepare script may be what opens the ports.
     await this.#prepare(steps.filter((step) => step.kind === 'prepare'));
+    if (this.hasRebooted) return;
     // New machines, and their prepare scripts, are not part of a partial plan.
-    if (!isPartial)
-      refuseIfAny(await probePorts(planProbes(this.#situation.reached), (m) => this.#host(m)));
+    const probed = this.#situation.reached.filter(
+      ({ facts, wanted }) => !isPartial || (facts.hasData && hasMoved(facts, wanted.settings)),
+    );
+    refuseIfAny(await probePorts(planProbes(probed), (m) => this.#host(m)));
     const queue = steps.filter((step) => step.kind !== 'prepare');
     for (let step = queue.shift(); step !== undefined; step = queue.shift()) {
       const [next] = queue;
@@ -156,25 +165,48 @@ export class StepRunner {
   }
 
   async #prepare(steps: readonly Extract<Step, { kind: 'prepare' }>[]): Promise<void> {
-    const [path, checksum] = [
-      this.#context.file.prepare as string,
-      this.#situation.prepare as string,
-    ];
-    const prepare = async (machine: Reached, isServing: boolean): Promise<void> => {
-      const services = isServing ? await this.#countServices(machine) : {};
-      report(machine, 'running the prepare script');
-      await this.#host(machine).prepare(path, checksum);
-      const problem = isServing ? await this.#waitForHealth(machine, services) : null;
+    const checksum = this.#situation.prepare as string;
+    const idle = steps.filter(({ isServing }) => !isServing).map(({ machine }) => machine);
+    await this.#forEach(idle, async (machine) => {
+      await this.#runPrepare(machine, checksum);
+      await this.#host(machine).markPrepared(checksum);
+    });
+    const serving = steps.filter(({ isServing }) => isServing).map(({ machine }) => machine);
+    const managers = this.#situation.reached.filter(runsManager);
+    for (const machine of serving) {
+      const { name } = machine;
+      await this.#forEach(managers, (each) => this.#host(each).notePreparing({ name, checksum }));
+      const services = await this.#countServices(machine);
+      const members = await this.#context.api.readMembers(name);
+      const session = members === null ? undefined : findNode(members, name)?.session;
+      const hasRebooted = await this.#runPrepare(machine, checksum);
+      const problem = await this.#waitForHealth(
+        machine,
+        services,
+        hasRebooted ? session : undefined,
+      );
       if (problem !== null)
         throw new InstallError(
           'machineFailed',
-          `${machine.name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
+          `${name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
         );
       await this.#host(machine).markPrepared(checksum);
-    };
-    const idle = steps.filter(({ isServing }) => !isServing).map(({ machine }) => machine);
-    await this.#forEach(idle, (machine) => prepare(machine, false));
-    for (const { machine, isServing } of steps) if (isServing) await prepare(machine, true);
+    }
+    if (serving.length > 0)
+      await this.#forEach(managers, (each) => this.#host(each).notePreparing(null));
+  }
+
+  /** Resolves with true if the script has rebooted the machine, once the machine answers again. */
+  async #runPrepare(machine: Reached, checksum: string): Promise<boolean> {
+    const { file, lock, timeoutMs } = this.#context;
+    const host = this.#host(machine);
+    const hasRebooted = await lock.keepThroughReboot(host, async () => {
+      const isRebooting = await runPrepare(host, machine.facts, file.prepare as string, checksum);
+      if (isRebooting) await awaitReboot(host, timeoutMs);
+      return isRebooting;
+    });
+    this.hasRebooted ||= hasRebooted;
+    return hasRebooted;
   }
 
   async #saveBackup(): Promise<void> {
@@ -268,6 +300,8 @@ export class StepRunner {
     const change = this.#toChange(machine, null);
     const { host } = change;
     report(machine, 'joining the cluster');
+    // The unit is waiting for its disk, and would start with an old token once the record is back.
+    if (machine.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(machine.wanted, machine.facts.record?.cluster ?? null);
     const isEmpty = await host.stopIfEmpty();
     if (isEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
@@ -363,7 +397,9 @@ export class StepRunner {
 
   async #restart(machine: Reached, isOutage: boolean): Promise<void> {
     const { api } = this.#context;
-    const services = await this.#countServices(machine);
+    // If the only manager moves, the instances on the workers are out of reach until those restart.
+    const cutsOffWorkers = isOutage && hasMoved(machine.facts, machine.wanted.settings);
+    const services = cutsOffWorkers ? {} : await this.#countServices(machine);
     if (runsManager(machine))
       await this.#require(machine, `${machine.name} was not restarted`, () =>
         this.#findRisk(machine, isOutage),

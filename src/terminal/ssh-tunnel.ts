@@ -8,6 +8,8 @@
  *
  * Each manager has its own `ssh`, to its own machine. If a machine is lost, the client sees one
  * unreachable manager, and turns to the others as it always does.
+ *
+ * Successive commands share their connections (ssh-sharing.ts), but each command has its own ports.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -18,10 +20,14 @@ import { waitAtMost } from '../client/retry.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock } from '../shared/clock.js';
 import { readContexts, type Tunnel, writeContexts } from './contexts.js';
+import { findSharing } from './ssh-sharing.js';
 
 const READY = 'quorate-tunnel-is-ready';
 /** After an `ssh` has ended, its manager counts as unreachable for this long. */
 const RETRY_MS = 2000;
+/** `ufw limit` also counts the connections that it refuses, so quick retries would keep us out. */
+const RETRY_REFUSED_MS = 8000;
+const REFUSED = 'Connection refused';
 /** Once one machine has answered, `open` waits at least this long for the others. */
 const STRAGGLER_MS = 1000;
 const DIRECT_TIMEOUT_MS = 3000;
@@ -33,23 +39,31 @@ const SSH_OPTIONS = [
   'ConnectTimeout=10',
   'ServerAliveInterval=5',
   'ServerAliveCountMax=3',
-  // A shared connection of the user is used, but none is started: it would end with this command.
-  'ControlMaster=no',
   // The user's own forwardings may be in use by another session.
   'ExitOnForwardFailure=no',
   'RemoteCommand=none',
 ].flatMap((option) => ['-o', option]);
+
+/**
+ * Runs `ssh` with the arguments after the first four, and then closes the port $3 on the shared
+ * connection, which would otherwise keep that port open. This shell does so even if the command
+ * has been killed. $1 is the connection's socket, $2 is the destination, and $4 holds options.
+ */
+const RUN_AND_CANCEL = `socket=$1 destination=$2 forward=$3 options=$4; shift 4
+ssh "$@"; code=$?
+ssh $options -S "$socket" -O cancel -L "$forward" -- "$destination" >/dev/null 2>&1
+exit $code`;
 
 /** One run of `ssh`, which forwards a local port to one manager. */
 class Forwarding {
   /** Resolves with the local port. Rejects with what `ssh` has printed. */
   readonly port: Promise<number>;
   /** When `ssh` ended, or null while it runs. */
-  endedAt: number | null = null;
+  #endedAt: number | null = null;
   readonly #destination: string;
   #stderr = '';
   #isClosed = false;
-  #running: { readonly child: ChildProcess; readonly forward: string } | null = null;
+  #stop: (() => void) | null = null;
 
   constructor(destination: string, manager: string) {
     this.#destination = destination;
@@ -62,31 +76,43 @@ class Forwarding {
     return line ? `ssh ${this.#destination}: ${line}` : null;
   }
 
+  /** Whether `ssh` has ended so long ago that it may be started again. */
+  get isDue(): boolean {
+    const pauseMs = this.#stderr.includes(REFUSED) ? RETRY_REFUSED_MS : RETRY_MS;
+    return this.#endedAt !== null && systemClock.nowMs() > this.#endedAt + pauseMs;
+  }
+
   close(): void {
     this.#isClosed = true;
-    if (this.#running === null || this.endedAt !== null) return;
-    const { child, forward } = this.#running;
-    child.kill();
-    // A shared connection (ControlMaster) would keep the port open. Without one, this does nothing.
-    const cancel = ['-O', 'cancel', '-L', forward, '--', this.#destination];
-    spawn('ssh', cancel, { stdio: 'ignore', windowsHide: true })
-      .on('error', () => {})
-      .unref();
+    if (this.#endedAt === null) this.#stop?.();
   }
 
   async #start({ hostname, port, protocol }: URL): Promise<number> {
-    const localPort = await findFreePort();
+    const destination = this.#destination;
+    const [localPort, sharing] = await Promise.all([findFreePort(), findSharing(destination)]);
     if (this.#isClosed) throw new Error('closed');
     const forward = `127.0.0.1:${localPort}:${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
     // `cat` ends with its input, so `ssh` ends with this process, even after a SIGKILL.
     const command = `echo ${READY}; exec cat`;
-    const child = spawn(
-      'ssh',
-      [...SSH_OPTIONS, '-T', '-L', forward, '--', this.#destination, command],
-      // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
-      { detached: true, windowsHide: true },
-    );
-    this.#running = { child, forward };
+    const args = [...SSH_OPTIONS, '-T', '-L', forward, '--', destination, command];
+    // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
+    const options = { detached: true, windowsHide: true };
+    const child =
+      sharing === null
+        ? spawn('ssh', ['-o', 'ControlMaster=no', ...args], options)
+        : spawn(
+            '/bin/sh',
+            [
+              ...['-c', RUN_AND_CANCEL, 'sh', sharing.socket, destination, forward],
+              // A cancel also closes the ports that the user's configuration forwards.
+              sharing.isUsers ? '-F /dev/null' : '',
+              ...sharing.args,
+              ...args,
+            ],
+            options,
+          );
+    // A slow machine may finish its login, so that the next command can use that connection.
+    this.#stop = () => (sharing === null ? child.kill() : child.stdin.destroy());
     // A machine that does not answer must not keep a finished command waiting.
     for (const handle of [child, child.stdin, child.stdout, child.stderr])
       (handle as Socket | ChildProcess).unref();
@@ -104,12 +130,17 @@ class Forwarding {
         this.#stderr = `the program ssh could not be started (${error.message})`;
       });
       child.on('close', (code) => {
-        this.endedAt = systemClock.nowMs();
+        this.#endedAt = systemClock.nowMs();
         reject(new Error(this.complaint ?? `ssh ${this.#destination} ended with code ${code}`));
       });
     });
   }
 }
+
+const adviseOnLogin = (reasons: string): string =>
+  reasons.includes(REFUSED)
+    ? 'Check that sshd is running. If a firewall limits new connections, as ufw limit does, wait for 30 seconds and try again'
+    : 'Check that ssh logs in to these machines without asking anything, for example with a key in your ssh-agent';
 
 async function findFreePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1');
@@ -134,11 +165,7 @@ export class SshTunnel {
   /** The option `redirect` of a transport. It starts `ssh` again if that has ended. */
   readonly redirect: Redirect = async (manager) => {
     let forwarding = this.#forwardings.get(manager);
-    const endedAt = forwarding?.endedAt ?? null;
-    if (
-      forwarding === undefined ||
-      (endedAt !== null && systemClock.nowMs() > endedAt + RETRY_MS)
-    ) {
+    if (forwarding === undefined || forwarding.isDue) {
       const all = Object.values(this.#machines);
       // A colleague may have added this manager after the login. Any machine can reach it.
       const destination = this.#machines[manager] ?? (all[this.#turn++ % all.length] as string);
@@ -168,7 +195,7 @@ export class SshTunnel {
     if (reasons !== null)
       throw new QuorateError(
         'noLeader',
-        `your login reaches the managers through SSH, but no machine has accepted the connection (${reasons}). Check that ssh logs in to these machines without asking anything, for example with a key in your ssh-agent`,
+        `your login reaches the managers through SSH, but no machine has accepted the connection (${reasons}). ${adviseOnLogin(reasons)}`,
       );
     const tookMs = systemClock.nowMs() - startedAt;
     await waitAtMost(systemClock, Math.max(STRAGGLER_MS, tookMs), Promise.allSettled(attempts));

@@ -1,4 +1,4 @@
-import { closeSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { closeSync, existsSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
 import type { Redirect } from '../client/pool.js';
 import { type NamedFlags, nameOf } from '../protocol/flag-names.js';
@@ -32,6 +32,21 @@ export function readCredentials(file: string | undefined, flags: NamedFlags = {}
       `${file === undefined ? 'QUORATE_TOKEN' : `${flag} ${file}`}: this is not a token; a token is a line that begins with quorate_`,
     );
   return { token };
+}
+
+/**
+ * Like `readCredentials`, for a process whose data directory shows no membership. The token's file
+ * is often deleted after the join, so if the file is missing, the data may be what is really missing.
+ */
+export function readJoinCredentials(file: string | undefined, flags: NamedFlags): Credentials {
+  try {
+    return readCredentials(file, flags);
+  } catch (error) {
+    if (file === undefined || existsSync(file) || parseToken(file) !== null) throw error;
+    throw new UsageError(
+      `${(error as Error).message}. The token is needed because the data directory belongs to no cluster. If this machine has joined before: is the disk mounted?`,
+    );
+  }
 }
 
 function read(file: string, flag: string): string {

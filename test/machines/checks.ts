@@ -22,6 +22,15 @@ export const listParts: ListParts = () => [
     reads: ['pages'],
   },
   {
+    name: 'cluster-upkeep',
+    what: 'A cluster on machines with systemd meets a colleague, needrestart, new addresses, a prepare script that reboots, and disks that are not mounted.',
+    tier: 'nightly',
+    command: runTests(['machines/upkeep.long'], { timeoutMinutes: 30 }),
+    env: { TAP_TIMEOUT: '1800' },
+    tools: [...MACHINES],
+    variables: ['BASE_BUILD'],
+  },
+  {
     name: 'first-machines',
     what: 'The first deployment is followed up to its containers, and commands reach a private cluster through SSH.',
     tier: 'nightly',

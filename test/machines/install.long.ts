@@ -67,6 +67,27 @@ await runInBed(async (bed) => {
     t.match(await install(m2), { code: 1, stderr: containing('it is healthy again') });
   });
 
+  await t.test('a machine without its data disk does not join again', async (t) => {
+    await m2.run('systemctl stop quorate-manager; mount -t tmpfs tmpfs /var/lib/quorate');
+    t.match(await install(m2, '--token-file join-token'), {
+      code: 1,
+      stderr: /Is the disk mounted\?.*m2 --token-file join-token --replace-disk$/m,
+    });
+    await m2.run('umount /var/lib/quorate');
+    await configure({}, [m2]);
+    t.match(await install(m2), { code: 0 });
+  });
+
+  await t.test('a prepare script that has rebooted the machine is not repeated', async (t) => {
+    await configure({ prepare: './prepare.sh' }, [w3]);
+    await w3.run("printf '#!/bin/sh\\necho ran >> /root/ran; shutdown -r +60' > /root/prepare.sh");
+    for (const time of ['first', 'second'])
+      t.match(await install(w3), { code: 1, stderr: containing('is rebooting w3') }, time);
+    await w3.reboot();
+    t.match(await install(w3), { code: 0 });
+    t.equal(await w3.run('cat /root/ran'), 'ran\n');
+  });
+
   await t.test('cluster apply takes over, and finds nothing to change', async (t) => {
     await configure({}, []);
     t.match(await applyCluster(bed), { code: 0, stdout: containing('There is nothing to change') });
@@ -76,7 +97,7 @@ await runInBed(async (bed) => {
     'after the uninstall commands of the guide, the machine can join anew',
     async (t) => {
       await w3.run(`systemctl disable --now quorate-worker
-rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc/systemd/system/quorate-*`);
+rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc/systemd/system/quorate-* /etc/needrestart/conf.d/quorate.conf`);
       t.match(await applyCluster(bed), { code: 0, stdout: containing('w3: healthy') });
     },
   );

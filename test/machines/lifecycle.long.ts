@@ -269,6 +269,7 @@ await runInBed(async (bed) => {
       'the refusal',
       async () => (await a3.tryRun('systemctl is-failed quorate-agent')).code === 0,
     );
+    t.match(await a3.run('journalctl -u quorate-agent'), containing('is the disk mounted?'));
     t.match(await apply(), { code: 0, stdout: containing('Let a3 join again') });
   });
 

@@ -1,7 +1,7 @@
 /** The commands of a user who reaches a cluster only through SSH. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { KEY_PARAMETER, keyHeader } from '../../src/protocol/pages.js';
 import { routes } from '../../src/protocol/routes.js';
@@ -33,8 +33,16 @@ await runInBed(async (bed) => {
       );
     return { child, waitForOutput };
   };
+  /** A shared connection in the background calls itself `ssh: SOCKET [mux]`, and is not counted. */
   const countTunnels = async () =>
-    Number((await bed.run('pgrep', ['--count', '--exact', 'ssh'])).stdout);
+    Number((await bed.run('pgrep', ['--count', '--full', '^ssh '])).stdout);
+  const listPorts = async () =>
+    (await bed.run('ss', ['-ltnp'])).stdout.split('\n').filter((line) => line.includes('"ssh"'));
+  const sockets = join(bed.env['TMPDIR'] as string, 'quorate-ssh-0');
+  const endSharedConnections = async () => {
+    for (const name of readdirSync(sockets))
+      await bed.run('ssh', ['-S', join(sockets, name), '-O', 'exit', 'any']);
+  };
 
   // Only the network of a machine matters here, so its agent runs this build from the host's files.
   await quorate('init', '--data-dir', 'a1', '--out', 'admin');
@@ -66,7 +74,7 @@ await runInBed(async (bed) => {
     t.match((await quorate('login')).stdout, containing('(through SSH)'));
   });
 
-  await t.test('commands work through the tunnel, and leave no ssh behind', async (t) => {
+  await t.test('commands work through the tunnel, and leave no port open', async (t) => {
     const { managers } = JSON.parse((await quorate('status', '--json')).stdout);
     t.match(managers, [{ error: null }, { error: null }, { error: null }]);
     t.match(await quorate('run', '--quiet', '--id', 'hi', '--', 'echo', 'hi'), {
@@ -83,21 +91,52 @@ await runInBed(async (bed) => {
     await follower.waitForOutput(/^up$/m);
     t.ok((await countTunnels()) > 0);
     follower.child.kill('SIGKILL');
-    await waitFor('the end of every ssh', async () => (await countTunnels()) === 0);
+    await waitFor('the end of every tunnel', async () => (await countTunnels()) === 0);
+    await waitFor('the end of every port', async () => (await listPorts()).length === 0);
+    t.equal(statSync(sockets).mode & 0o777, 0o700);
+  });
+
+  await t.test('commands work behind ufw limit, and share their connections', async (t) => {
+    await endSharedConnections();
+    // These are the rules that `ufw limit ssh` writes.
+    const rule = 'iptables -A INPUT -p tcp --dport 22 -m conntrack --ctstate NEW -m recent';
+    for (const machine of machines)
+      await machine.run(`${rule} --set; ${rule} --update --seconds 30 --hitcount 6 -j REJECT`);
+    const countLogins = async () =>
+      Number(await machines[1].run('journalctl --sync; journalctl -u ssh | grep -c Accepted'));
+    const logins = await countLogins();
+    for (let count = 0; count < 8; count++) t.match(await quorate('nodes'), { code: 0 });
+    t.equal(await countLogins(), logins + 1);
+
+    await endSharedConnections();
+    for (const { ssh } of machines)
+      await waitFor('a refusal', async () => (await bed.run('ssh', [ssh, 'true'])).code !== 0);
+    t.match(await quorate('nodes'), { code: 3, stderr: /Connection refused.*ufw limit/ });
+    for (const machine of machines) await machine.run('iptables -F');
+  });
+
+  await t.test('a shared connection ends by itself when it is no longer used', async (t) => {
+    t.match(await quorate('nodes'), { code: 0 });
+    t.not(readdirSync(sockets).length, 0);
+    const isEmpty = () => readdirSync(sockets).length === 0;
+    await waitFor('the end of the connections', isEmpty, () => '', 180_000);
   });
 
   await t.test("the user's shared connection is used, and keeps no port open", async (t) => {
     const config = join(bed.home, '.ssh/config');
     const before = readFileSync(config, 'utf8');
-    writeFileSync(config, `${before}Host a1\n  ControlMaster auto\n  ControlPath ~/master\n`);
+    writeFileSync(
+      config,
+      `${before}Host a1\n  ControlMaster auto\n  ControlPath ~/master\n  LocalForward 127.0.0.1:2222 127.0.0.1:22\n`,
+    );
     const master = start('ssh', machines[0].ssh, 'echo connected; cat');
     await master.waitForOutput(/connected/);
     const countLogins = () => machines[0].run('journalctl -u ssh | grep -c Accepted');
     const logins = await countLogins();
     t.match(await quorate('nodes', '--managers', Object.keys(tunnel)[0] as string), { code: 0 });
     t.equal(await countLogins(), logins);
-    const isClosed = async () => !(await bed.run('ss', ['-ltnp'])).stdout.includes('"ssh"');
-    await t.resolves(waitFor('the forwarding to end', isClosed));
+    await waitFor('the forwarding to end', async () => (await listPorts()).length <= 1);
+    t.match(await listPorts(), [/:2222 /], "the user's own port stays open");
     master.child.kill();
     writeFileSync(config, before);
   });
@@ -147,7 +186,7 @@ await runInBed(async (bed) => {
     t.match(await quorate('status'), { code: 0 });
     t.match(await quorate('submit', '--', 'true'), { code: 0 });
 
-    await bed.run('pkill', ['--parent', `${dashboard.child.pid}`, '--exact', 'ssh']);
+    await endSharedConnections();
     await t.resolves(waitFor('new tunnels', works), 'a tunnel that has ended is opened again');
     dashboard.child.kill();
     await once(dashboard.child, 'exit');
@@ -158,6 +197,7 @@ await runInBed(async (bed) => {
     const configure = async (line: string) => {
       for (const machine of machines)
         await machine.run(`echo '${line}' > /etc/ssh/sshd_config.d/a.conf; systemctl restart ssh`);
+      await endSharedConnections();
     };
     await configure('AllowTcpForwarding no');
     t.match(await quorate('status'), { code: 3, stderr: containing('AllowTcpForwarding') });

@@ -5,7 +5,7 @@ import { readAccess } from '../../agent/files.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import { EXIT, ExitError, formatError, invalidConfig, toExitCode } from '../../terminal/exit.js';
 import { continueOnOutputError, guardOutput, printStderr } from '../../terminal/output.js';
-import { readCredentials } from '../../terminal/token-file.js';
+import { readJoinCredentials } from '../../terminal/token-file.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import { isRestartSignal } from '../../worker/signals.js';
 import { registerAgent } from '../lib/config/agents.js';
@@ -109,11 +109,10 @@ async function serve(
   // First, so that commands wait for an agent that is still starting.
   if (flags.dataDir !== undefined) registerAgent(flags.dataDir);
   // The token is needed only to join, so its file may be gone by the next start.
-  const isOptional = flags.tokenFile !== undefined && readAccess(flags.dataDir ?? '') !== null;
+  const isGone = flags.tokenFile !== undefined && !existsSync(flags.tokenFile);
+  const hasJoined = readAccess(flags.dataDir ?? '') !== null;
   const { token } =
-    isOptional && !existsSync(flags.tokenFile)
-      ? { token: undefined }
-      : readCredentials(flags.tokenFile, flags);
+    isGone && hasJoined ? { token: undefined } : readJoinCredentials(flags.tokenFile, flags);
   // Loaded after the flags were checked, because it takes time.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
   const { stderrLogger } = await import('../../shared/logger.js');

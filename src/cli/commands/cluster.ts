@@ -1,4 +1,5 @@
 import { Command, Option } from 'commander';
+import { formatWords } from '../../protocol/run-text.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
 import { listSettings } from '../lib/config/configuration.js';
@@ -17,7 +18,8 @@ export const command = (): Command =>
       'Install, grow and upgrade a cluster on machines with systemd: docs/operations/install.md.',
     )
     .addCommand(apply())
-    .addCommand(install());
+    .addCommand(install())
+    .addCommand(login());
 
 const timeoutOption = (): Option =>
   new Option('--timeout <duration>', 'how long each machine may take to become healthy').default(
@@ -35,6 +37,11 @@ const apply = (): Command =>
     )
     .option('--create', 'create a new cluster. Every machine must answer, and have no data')
     .option('--dry-run', 'print the plan, and change nothing')
+    .option(
+      '--replace-disk <name>',
+      'the data disk of this machine has died, so give up its data and volumes, and let it join again (repeatable)',
+      (name: string, names: string[] = []) => [...names, name],
+    )
     .addOption(timeoutOption())
     .addOption(
       recoveryKeyOption(
@@ -46,16 +53,22 @@ const apply = (): Command =>
       'where to save the backup before an upgrade (default: ~/.local/state/quorate/backups)',
     )
     .addHelpText('after', '\nExample:\n  quorate cluster apply cluster.yaml --create')
-    .action(async (path: string, flags: Flags & { dryRun?: boolean; backupDir?: string }) => {
-      const options = {
-        ...toOptions(flags),
-        dryRun: flags.dryRun === true,
-        backupDir: flags.backupDir,
-      };
-      const file = await readFile(path);
-      const { applyCluster } = await import('../../installer/apply.js');
-      await applyCluster(file, options);
-    });
+    .action(
+      async (
+        path: string,
+        flags: Flags & { dryRun?: boolean; backupDir?: string; replaceDisk?: string[] },
+      ) => {
+        const options = {
+          ...toOptions(flags),
+          dryRun: flags.dryRun === true,
+          backupDir: flags.backupDir,
+          replaceDisks: flags.replaceDisk ?? [],
+        };
+        const file = await readFile(path);
+        const { applyCluster } = await import('../../installer/apply.js');
+        await applyCluster(file, options);
+      },
+    );
 
 const install = (): Command =>
   new Command('install')
@@ -73,18 +86,43 @@ const install = (): Command =>
       '--token-file <file>',
       'the file with the token with which this machine joins, if it is empty',
     )
+    .option(
+      '--replace-disk',
+      'the data disk of this machine has died, so give up its data and volumes, and let it join again',
+    )
     .option('--out <file>', 'with --create: write the first admin token into this file')
     .addOption(recoveryKeyOption('with --create: write the recovery key into this file'))
     .addOption(timeoutOption())
     .action(
-      async (path: string, name: string, flags: Flags & { tokenFile?: string; out?: string }) => {
+      async (
+        path: string,
+        name: string,
+        flags: Flags & { tokenFile?: string; out?: string; replaceDisk?: boolean },
+      ) => {
         const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
-        const options = { ...toOptions(flags), token, out: flags.out };
+        const options = {
+          ...toOptions(flags),
+          token,
+          out: flags.out,
+          replaceDisk: flags.replaceDisk === true,
+        };
         const file = await readFile(path);
         const { installMachine } = await import('../../installer/install.js');
         await installMachine(file, name, options);
       },
     );
+
+const login = (): Command =>
+  new Command('login')
+    .description(
+      'Log in to the cluster of a file as an admin, over SSH. It changes no machine, and does not need the package.',
+    )
+    .argument('<file>', 'the same file as for quorate cluster apply')
+    .action(async (path: string) => {
+      const file = await readFile(path);
+      const { logInToCluster } = await import('../../installer/apply.js');
+      await logInToCluster(file);
+    });
 
 function toOptions({ create, timeout, recoveryKeyFile }: Flags) {
   // A closed terminal must not stop a run between a restart and its check.
@@ -93,6 +131,7 @@ function toOptions({ create, timeout, recoveryKeyFile }: Flags) {
     create: create === true,
     timeoutMs: parseDurationFlag(timeout, '--timeout'),
     recoveryKeyFile,
+    commandLine: formatWords(['quorate', ...process.argv.slice(2)]),
   };
 }
 

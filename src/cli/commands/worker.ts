@@ -12,7 +12,7 @@ import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { nameOf } from '../../protocol/flag-names.js';
 import { EXIT, ExitError, formatError, invalidConfig, UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError, pluralize, printStderr } from '../../terminal/output.js';
-import { baseUrlFor, readCredentials, tokenFileOption } from '../../terminal/token-file.js';
+import { baseUrlFor, readJoinCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { rejectOnWindows } from '../../worker/create-executors.js';
 import { getDefaultSlots, runsInProcesses } from '../../worker/create-handlers.js';
 import { getDefaultDataDir, hasCertificate } from '../../worker/data-dir.js';
@@ -284,7 +284,7 @@ function parseWorkerFlags(flags: Flags) {
   const { node: given = findOwnInstance()?.nodeId ?? hostname() } = flags;
   const node = parseId(given, nameOf(flags, '--node'));
   const joined = findJoinedManagers(flags, node);
-  const credentials = joined === null ? readCredentials(flags.tokenFile, flags) : {};
+  const credentials = joined === null ? readJoinCredentials(flags.tokenFile, flags) : {};
   const managers =
     joined ??
     parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {

@@ -255,7 +255,7 @@ const formatTokenRequired = (directory: string): string =>
 
 const formatUnprepared = (directory: string): string =>
   `${directory} belongs to no cluster yet. Bootstrap one with \`quorate init --data-dir ${directory}\`, join one with \`quorate join ADDRESS --data-dir ${directory}\`, ` +
-  'or start all managers with the same --initial-cluster. If its disk is not mounted, mount it';
+  'or start all managers with the same --initial-cluster. If you expected data there: is the disk mounted?';
 
 /** Removes the intent and the join token once the disk has its identity. */
 export function removeIntent(directory: string): void {

@@ -188,6 +188,29 @@ t.test('a release is known by the content of its package', async (t) => {
   });
 });
 
+t.test("a machine's build is the release if its files and its Node.js are the same", async (t) => {
+  const folder = useFolder(t);
+  const [path, node] = [join(folder, 'package.tgz'), join(folder, 'node')];
+  const manifest = '{"name":"quorate","version":"0.7.0"}';
+  writeFileSync(node, 'any');
+  writeFileSync(
+    path,
+    await toArchive({ 'package/package.json': manifest, 'package/dist/bin/quorate.js': '' }),
+  );
+  const pinned = await openRelease({ package: { path }, node: {} });
+  const own = await openRelease({ package: { path }, node: { x64: node } });
+  const hash = (text: string): string => createHash('sha256').update(text).digest('hex');
+  const lines = [`${hash(manifest)}  package.json\n`, `${hash('')}  dist/bin/quorate.js\n`];
+  const runtime = own.getRuntime('x64').id;
+  const build = { release: '0.7.0-aaaa', contents: hash(lines.sort().join('')), runtime };
+  t.equal(own.matches(build, 'x64'), true);
+  t.equal(own.matches({ ...build, contents: 'other' }, 'x64'), false);
+  t.equal(own.matches({ ...build, runtime: 'other' }, 'x64'), false);
+  t.equal(own.matches({ ...build, release: own.getId('x64'), contents: 'edited' }, 'x64'), true);
+  t.equal(pinned.matches({ ...build, runtime: 'an older pin' }, 'x64'), true);
+  t.equal(pinned.matches({ ...build, release: own.getId('x64') }, 'x64'), false);
+});
+
 t.test('each dependency is placed where Node.js finds the version that it needs', async (t) => {
   const folder = useFolder(t);
   const packages = {

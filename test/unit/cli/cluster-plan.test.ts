@@ -1,5 +1,6 @@
 /** The safety rules of `quorate cluster apply`, on its pure plan. test/machines runs the real thing. */
 import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
+import { checkReplacedDisks, setAsideDiskless } from '../../../src/installer/disks.js';
 import type { LedCluster, MachineFacts, Reached, Unreached } from '../../../src/installer/facts.js';
 import type { Machine } from '../../../src/installer/file.js';
 import { type Role, runsManager, runsWorker } from '../../../src/installer/layout.js';
@@ -41,15 +42,19 @@ interface Story extends Partial<Pick<Situation, 'cluster' | 'create' | 'prepare'
   readonly facts?: Record<string, Partial<MachineFacts>>;
   readonly settings?: Record<string, object>;
   readonly release?: string;
+  /** The machines to which the file gives a new address. */
+  readonly moved?: string;
+  readonly replaceDisks?: string;
 }
 
 function toSituation(story: Story): Situation {
   const split = (names = ''): string[] => names.split(' ').filter(Boolean);
   const { release = OLD } = story;
   const members = split(story.members).map((name) => toMachine(name));
-  const machines = split(story.file ?? story.members).map((name) =>
-    toMachine(name, story.settings?.[name]),
-  );
+  const machines = split(story.file ?? story.members).map((name) => ({
+    ...toMachine(name, story.settings?.[name]),
+    ...(split(story.moved).includes(name) && { address: `10.0.1.${name[1]}` }),
+  }));
   const isDown = ({ name }: Machine): boolean => split(story.down).includes(name);
   const isUnreached = ({ name }: Machine): boolean => split(story.unreached).includes(name);
   const toReached = (machine: Machine): Reached => {
@@ -62,6 +67,8 @@ function toSituation(story: Story): Situation {
       ...{ hasData: true, isFounding: false, isCreating: false, hasJoinToken: false },
       ...{ ...unit('running'), isEnabled: true, releases: [OLD], runtimes: [] },
       ...{ installed, started: installed, rollback: null, prepared: 'first' },
+      ...{ isDiskMissing: false, hasNeedrestartRule: true, builds: [] },
+      ...{ rebootedFor: null, preparing: null },
       ...(!members.some((member) => member.name === name) && EMPTY),
       ...story.facts?.[name],
     };
@@ -92,10 +99,11 @@ function toSituation(story: Story): Situation {
     cluster: members.length > 0 ? cluster : leaderless(null),
     ...story,
     version: release.replace(/-.*/, ''),
-    reached: machines.filter((machine) => !isUnreached(machine)).map(toReached),
-    unreached: machines
-      .filter(isUnreached)
-      .map((machine): Unreached => ({ ...machine, reason: 'timeout' })),
+    ...setAsideDiskless(
+      machines.filter((machine) => !isUnreached(machine)).map(toReached),
+      machines.filter(isUnreached).map((machine): Unreached => ({ ...machine, reason: 'timeout' })),
+      { replaceDisks: split(story.replaceDisks), commandLine: 'quorate cluster apply c.yaml' },
+    ),
   };
 }
 
@@ -417,6 +425,70 @@ t.test('a changed prepare script reaches no healthy manager while another is dow
     steps: ['prepare w4'],
     skipped: [containing('a2 cannot be reached'), containing('The changes of a1, a3 must wait')],
   });
+});
+
+t.test('a machine without its data disk counts as unreachable, until it is given up', async (t) => {
+  const diskless = { ...STOPPED, hasData: false, isDiskMissing: true };
+  const story = { ...THREE, down: 'a3', facts: { a3: diskless } };
+  t.match(plan({ ...story, file: 'a1 a2 a3 w4 w5', settings: { a2: { slots: '2' } } }), {
+    steps: ['join w5'],
+    skipped: [
+      /^a3 is skipped.*Is the disk mounted\?.*: quorate cluster apply c.yaml --replace-disk a3$/,
+      containing('The changes of a2 must wait'),
+    ],
+  });
+  t.match(plan({ ...story, replaceDisks: 'a3' }), { steps: ['join a3'], skipped: [] });
+  t.match(
+    plan({ members: 'a1', cluster: leaderless(null), create: true, facts: { a1: diskless } }),
+    refused('Is the disk mounted?'),
+  );
+  const { reached } = toSituation({ ...story, replaceDisks: 'a3' });
+  t.match(checkReplacedDisks(reached, ['a2', 'a3']), [containing('a2 has its data')]);
+});
+
+t.test('a machine gets the rule for needrestart without a restart', async (t) => {
+  t.match(plan({ ...THREE, facts: { a2: { hasNeedrestartRule: false } } }, true), {
+    steps: ['update a2'],
+  });
+});
+
+t.test('the workers restart after the only manager has got a new address', async (t) => {
+  const story = { members: 'a1 w2 w3', moved: 'a1' };
+  t.match(plan({ ...story, down: 'w3' }), {
+    steps: ['restart a1 (outage)', 'start w3', 'restart w2'],
+  });
+  t.match(plan({ ...THREE, moved: 'a1 a2 a3' }), {
+    steps: ['restart a2', 'restart a3', 'restart a1', 'update w4'],
+  });
+});
+
+t.test('a running manager that has lost its address is restarted if that can help', async (t) => {
+  const cluster = leaderless(null);
+  const story = { members: 'a1', moved: 'a1', cluster };
+  t.match(plan(story), { steps: ['start a1'], isPartial: true });
+  t.match(makePlan(toSituation({ ...story, release: NEW })).steps, [
+    { starts: [{ installation: { release: OLD, settings: containing('10.0.1.1:7101') } }] },
+  ]);
+  t.match(plan({ ...THREE, cluster, moved: 'a2 a3' }), { steps: ['start a2, a3'] });
+  t.match(plan({ ...THREE, cluster, moved: 'a1 a2 a3' }), refused('would not find each other'));
+});
+
+t.test('a machine that the prepare script has rebooted comes back before the next', async (t) => {
+  const a1 = { preparing: { name: 'w4', checksum: 'second' } };
+  const story = { ...THREE, prepare: 'second', down: 'w4' };
+  const rebooted = toSituation({ ...story, facts: { a1, w4: { rebootedFor: 'second' } } });
+  t.match(makePlan(rebooted).steps.slice(0, 2), [
+    { machine: { name: 'w4' }, hasRun: true, isServing: true },
+    { machine: { name: 'a1' }, hasRun: false, isServing: true },
+  ]);
+  const absent = { ...story, facts: { a1 }, unreached: 'w4' };
+  t.match(plan({ ...absent, release: NEW }), {
+    steps: [],
+    skipped: [containing('w4 cannot be reached'), containing('w4 has not come back')],
+  });
+  const steps = ['prepare a1', 'prepare a2', 'prepare a3'];
+  t.match(plan({ ...absent, prepare: 'corrected' }), { steps });
+  t.match(plan({ ...absent, file: 'a1 a2 a3' }), { steps });
 });
 
 t.test('the ports are probed in both directions, but only for new machines', async (t) => {

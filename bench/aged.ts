@@ -1,6 +1,7 @@
 /**
  * What finished tasks cost an embedded agent: memory, its start, and the search for error groups.
  * Each build fills a directory once, and then the builds take turns to start on theirs.
+ * Exits with 1 if the agent takes too much memory after its start.
  * `node dist/bench/aged.js [--base BUILD] [--tasks 1000000] [--rounds 5]`
  */
 import { execFileSync } from 'node:child_process';
@@ -17,6 +18,10 @@ import {
   spread,
   writeResult,
 } from '../test/support/report.js';
+import { requireAtMost } from './support/verdict.js';
+
+/** 0.4.0 took 163 MiB with a million finished tasks, and 0.3.0 took 277 MiB. */
+const MAX_START_MIB = 220;
 
 const { values } = parseArgs({
   options: {
@@ -67,4 +72,6 @@ printTable(
     ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
   ]),
 );
-writeResult('aged', { tasks: Number(values.tasks), rows });
+if (values.base !== undefined) writeResult('aged', { tasks: Number(values.tasks), rows });
+const startMiB = rows.find(({ figure }) => figure === 'after the start, MiB')?.ours.median;
+requireAtMost('MiB after the start', startMiB, MAX_START_MIB);

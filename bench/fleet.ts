@@ -2,8 +2,8 @@
  * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks
  * while the leader is killed, and how long all are away after a leader's death. `node
  * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
- * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25]`. The last holds each manager to that
- * share of a core, and the run then fails on an unwanted election, a lost node or a failed task.
+ * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25] [--write]`. `--manager-cpu` holds each
+ * manager to that share of a core. The run fails on an unwanted election, a lost node or a failed task.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -24,6 +24,7 @@ import { QuorateProcesses } from './support/quorate.js';
 
 const { values } = parseArgs({
   options: {
+    write: { type: 'boolean' },
     idle: { type: 'string', default: '10000' },
     workers: { type: 'string', default: '5000' },
     slots: { type: 'string', default: '10' },
@@ -61,7 +62,7 @@ function createFleet(cluster: FleetCluster): Fleet {
 
 function noteZero(what: string, count: number): void {
   note(what, String(count), '0');
-  if (count !== 0 && managerCpu !== null) process.exitCode = 1;
+  if (count !== 0) process.exitCode = 1;
 }
 
 const started = async (): Promise<Fleet> =>
@@ -282,4 +283,5 @@ for (const name of values.only.split(',')) {
 }
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
-if (managerCpu === null) writeResult('fleet', { idle, workers, slots, tasks, rows });
+if (values.write && managerCpu === null)
+  writeResult('fleet', { idle, workers, slots, tasks, rows });

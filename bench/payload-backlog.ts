@@ -1,7 +1,8 @@
 /**
  * A backlog of large inputs on three managers: the peak of their anonymous resident memory while it
  * grows, a follower catches up, a backup is made and all restart. Then some inputs are read back.
- * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16]`
+ * Exits with 1 if a manager takes more than 512 MiB.
+ * `node dist/bench/payload-backlog.js [--gib 5] [--input-kib 16] [--write]`
  */
 import { parseArgs } from 'node:util';
 import { request } from 'undici';
@@ -11,9 +12,11 @@ import { waitFor } from '../test/support/processes.js';
 import { number, printTable, progress, writeResult } from '../test/support/report.js';
 import { createInput } from './support/payload.js';
 import { getJson, QuorateProcesses } from './support/quorate.js';
+import { requireAtMost } from './support/verdict.js';
 
 const { values } = parseArgs({
   options: {
+    write: { type: 'boolean' },
     gib: { type: 'string', default: '5' },
     'input-kib': { type: 'string', default: '16' },
   },
@@ -119,7 +122,8 @@ try {
     ['', 'seconds', ...IDS.map((id) => `manager ${id}`)],
     phases.map(({ name, seconds, peakMiB }) => [name, number(seconds), ...peakMiB.map(number)]),
   );
-  writeResult('payload-backlog', { tasks, inputBytes, phases });
+  if (values.write) writeResult('payload-backlog', { tasks, inputBytes, phases });
+  requireAtMost('MiB at the peak', Math.max(...phases.flatMap(({ peakMiB }) => peakMiB)), 512);
 } finally {
   await quorate.stop();
 }

@@ -1,8 +1,8 @@
 /**
  * A mixed load at a fixed rate on three managers, and their memory. Tasks are kept for ten minutes, so
  * from then on the heap should stay level. Exits with 1 if a task ends wrongly, a process dies, or
- * the states differ at the end. Only a run of at least an hour writes its result and its chart.
- * `node dist/bench/soak.js [--minutes 60]`
+ * the states differ at the end. `--write` records the result and the chart of a run of an hour.
+ * `node dist/bench/soak.js [--minutes 60] [--write]`
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -19,7 +19,9 @@ import { ACTIVITIES, handlers, prepare } from './support/mixed-load.js';
 import { plotLines } from './support/plot.js';
 import { QuorateProcesses } from './support/quorate.js';
 
-const { values } = parseArgs({ options: { minutes: { type: 'string', default: '60' } } });
+const { values } = parseArgs({
+  options: { minutes: { type: 'string', default: '60' }, write: { type: 'boolean' } },
+});
 const minutes = Number(values.minutes);
 const IDS = [1, 2, 3];
 const SAMPLE_SECONDS = 5;
@@ -152,7 +154,7 @@ try {
   );
   for (const error of errors.slice(0, 20)) process.stderr.write(`${error}\n`);
   if (errors.length > 0 || verification.outcome !== 'consistent') process.exitCode = 1;
-  if (minutes >= 60) {
+  if (values.write && minutes >= 60) {
     const activities = Object.fromEntries(begun);
     writeResult('soak', { activities, errors, states: verification.outcome, history });
     writeFileSync(join(packageRoot(), 'bench/results/soak.svg'), drawChart());

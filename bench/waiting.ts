@@ -1,6 +1,7 @@
 /**
  * What waiting tasks cost an embedded agent: how many fit into a small heap, their memory beside
  * BullMQ's Redis, and the CPU to submit and run them. The drains take a quarter of `--tasks`.
+ * Exits with 1 if too few tasks fit into the small heap.
  * `node dist/bench/waiting.js [--base BUILD] [--tasks 200000] [--rounds 3] [--parts memory,drain]`
  */
 import { execFileSync } from 'node:child_process';
@@ -20,6 +21,7 @@ import {
   writeResult,
 } from '../test/support/report.js';
 import { startRedis } from './support/redis.js';
+import { requireAtLeast } from './support/verdict.js';
 
 const { values } = parseArgs({
   options: {
@@ -99,3 +101,9 @@ printTable(
 const redis = redisMiB.length === 0 ? null : series(redisMiB);
 if (redis !== null) console.log(`The same in BullMQ, Redis alone: ${spread(redis)} MiB`);
 if (values.parts === undefined) writeResult('waiting', { tasks, rows, redisMiB: redis });
+// A tenth below what docs/operations/sizing.md promises for a heap of this size.
+const MIN_FITTING = { reminders: 108_000, 'sleeping handlers': 29_000 };
+for (const [kind, least] of Object.entries(MIN_FITTING)) {
+  const row = rows.find(({ figure }) => figure === `${kind} in a heap of 256 MiB`);
+  if (row !== undefined) requireAtLeast(row.figure, row.ours.median, least);
+}

@@ -1,4 +1,4 @@
-/** The tables of bench/README.md, one for each recorded result. */
+/** The tables of bench/README.md and test/README.md, one for each recorded result. */
 
 import { number, type Series, spread } from '../support/report.js';
 import { LOADS } from '../support/step-loads.js';
@@ -21,11 +21,6 @@ const count = (value: number): string => value.toLocaleString('en-US');
 const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>): string[][] => [
   [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
   ...rows.map((of) => row(of.figure, of.quorate, of.overBullmq, of.overBase)),
-];
-
-const tabulateStarts = (release: number, { rows }: Result<'start-node20'>): string[][] => [
-  [`Node.js ${release}`, 'Quorate', 'over `baseline`', 'without the code cache, over `baseline`'],
-  ...rows.map((of) => row(of.figure, of.quorate, of.overBase, of.uncachedOverBase)),
 ];
 
 /** The first row is the header. */
@@ -60,16 +55,10 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
       ),
     ),
   ],
-  'compare-lifecycle': ({ ratios }) => [
-    ['', 'this build over the baseline'],
-    row('tasks a second, 50 workers', ratios['lifecycle']),
-  ],
   'compare-programs': ({ ratios }) => [
-    ['programs a second', 'this build over the baseline'],
+    ['programs a second', 'this build over `baseline`'],
     ...Object.entries(ratios).map(([name, ratio]) => row(name, ratio)),
   ],
-  'start-node20': (result) => tabulateStarts(20, result),
-  'start-node24': (result) => tabulateStarts(24, result),
   latency: ({ results }) => [
     ['milliseconds', 'Quorate', 'BullMQ', 'ratio'],
     ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) => [
@@ -98,12 +87,6 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
   'steady-node24': (result) => TABLES.aged(result),
-  coroutines: ({ rows }) => [
-    ['200 coroutines', 'this build', '`baseline`', 'gain'],
-    ...rows.map(({ name, now, before, gain }) =>
-      row(name === 'memory' ? 'MiB in handler processes' : 'tasks a second', now, before, gain),
-    ),
-  ],
   waiting: (result) => [
     ...TABLES.aged(result),
     [`for comparison, BullMQ's Redis: ${number(result.redisMiB.median)} MiB`, '', '', ''],
@@ -160,7 +143,7 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ]),
   ],
   heap: ({ results }) => [
-    ['bytes for a pending task', 'this build', 'baseline', 'ratio', 'charged by the state limit'],
+    ['bytes for a pending task', 'this build', '`baseline`', 'ratio', 'charged by the state limit'],
     ...results.map(({ case: name, own, base }) => [
       name,
       ...[own.submitted, base.submitted, own.submitted / base.submitted, own.charged].map(number),
@@ -202,7 +185,7 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
       ]),
     ),
   ],
-  fleet: ({ rows }) => [['', 'measured', 'goal'], ...rows],
+  fleet: ({ rows }) => [['', 'measured'], ...rows.map(([what, measured]) => [what, measured])],
   scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
   model: ({ states, families }) => [
     ['states', 'searches', 'searched to their end', 'violations'],
@@ -222,10 +205,18 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
 
 export const FIGURE_NAMES: readonly ResultName[] = (Object.keys(TABLES) as ResultName[]).sort();
 
-/** A table, and a line that says where it comes from. */
-export function renderFigures<Name extends ResultName>(name: Name): string {
+/**
+ * Returns a table, and a line that says where the table comes from. The words `this build` and
+ * `baseline` are replaced by the numbers of the releases, because their meaning changes with each release.
+ */
+export function renderFigures<Name extends ResultName>(name: Name, resultsPath: string): string {
   const result = readResult(name);
-  const [header = [], ...rows] = TABLES[name](result);
-  const source = `[${name}.json](results/${name}.json): revision ${shortRevision(result)}, ${result.at.slice(0, 10)}.`;
+  const { release, baseRelease } = result;
+  const nameReleases = (cell: string): string =>
+    cell.replace('this build', release).replace(/`baseline`|^base$/, baseRelease ?? 'the base');
+  const [header = [], ...rows] = TABLES[name](result).map((cells) => cells.map(nameReleases));
+  const beside = baseRelease === undefined ? '' : `, beside ${baseRelease}`;
+  const link = `[${name}.json](${resultsPath}/${name}.json)`;
+  const source = `Measured on ${release}${beside} (revision ${shortRevision(result)}, ${result.at.slice(0, 10)}, ${link}).`;
   return `${formatTable(header, rows)}\n\n${source}`;
 }

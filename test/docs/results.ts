@@ -10,6 +10,9 @@ export const RESULTS_FOLDER = join(packageRoot(), 'bench/results');
 export interface Provenance {
   readonly at: string;
   readonly revision: string | null;
+  /** The release that was being built at that revision, and the release that it was compared with. */
+  readonly release: string;
+  readonly baseRelease?: string;
   readonly machine: { readonly cores: number; readonly node: string };
 }
 
@@ -28,12 +31,7 @@ interface Results {
       Beside<'bullmq'> & Partial<Record<'replicatedRatio' | 'baseRatio', Series | null>>
     >;
   };
-  'compare-lifecycle': { ratios: ByName<Series> };
-  'compare-programs': Results['compare-lifecycle'];
-  'start-node20': {
-    rows: ({ figure: string } & Record<'quorate' | 'overBase' | 'uncachedOverBase', Series>)[];
-  };
-  'start-node24': Results['start-node20'];
+  'compare-programs': { ratios: ByName<Series> };
   latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
   /** The cells are: without TLS, with it, the peer, and the two ratios. */
   payloads: { results: PayloadRows; oneManager: PayloadRows };
@@ -43,7 +41,6 @@ interface Results {
   aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
   waiting: Results['aged'] & { redisMiB: Series };
   'steady-node24': Results['aged'];
-  coroutines: { rows: ({ name: 'memory' | 'rate' } & Record<'before' | 'now' | 'gain', Series>)[] };
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };
   'step-bytes': {

@@ -11,7 +11,7 @@ import { taskId } from '../../src/model/ids.js';
 import type { FullSpec } from '../../src/model/model.js';
 import { Scheduler } from '../../src/scheduler/scheduler.js';
 import t from '../exact-tap.js';
-import { type Placement, plan } from '../support/plan.js';
+import { type Placement, plan } from '../plan.js';
 import { bare, handler, item, register } from '../unit/cluster/helpers.js';
 import { drawQueueSettings } from './queue-settings.js';
 import { SimRandom } from './random.js';

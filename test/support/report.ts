@@ -3,9 +3,10 @@
  * bench/results/.
  */
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus, loadavg } from 'node:os';
 import { join } from 'node:path';
+import { parseArgs } from 'node:util';
 import Table from 'cli-table3';
 import { packageRoot } from './package-root.js';
 import { cpuTimes, stolenShare } from './stolen.js';
@@ -68,6 +69,18 @@ export function printTable(
   process.stdout.write(`\n${title}\n${table.toString()}\n`);
 }
 
+const readRelease = (build: string): string =>
+  JSON.parse(readFileSync(join(build, 'package.json'), 'utf8')).version;
+
+/** The release of this build, and of the build that the benchmark's flag `--base` names. */
+function readReleases() {
+  const { base } = parseArgs({ options: { base: { type: 'string' } }, strict: false }).values;
+  return {
+    release: readRelease(packageRoot()),
+    ...(typeof base === 'string' && { baseRelease: readRelease(base) }),
+  };
+}
+
 export function writeResult(name: string, result: object): void {
   const folder = join(packageRoot(), 'bench', 'results');
   mkdirSync(folder, { recursive: true });
@@ -81,7 +94,7 @@ export function writeResult(name: string, result: object): void {
   };
   writeFileSync(
     join(folder, `${name}.json`),
-    `${JSON.stringify({ name, at: new Date().toISOString(), revision, machine, ...result }, null, 2)}\n`,
+    `${JSON.stringify({ name, at: new Date().toISOString(), revision, ...readReleases(), machine, ...result }, null, 2)}\n`,
   );
   process.stdout.write(`written: bench/results/${name}.json\n`);
   if (stolen !== null && stolen >= 0.01)

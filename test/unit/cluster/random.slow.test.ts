@@ -20,7 +20,7 @@ import {
 import { FINISHED, type Task } from '../../../src/model/model.js';
 import { fromTemplate } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
-import { plan } from '../../support/plan.js';
+import { plan } from '../../plan.js';
 import { changesIn, handler, item, Replica, register, submit } from './helpers.js';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];

@@ -16,8 +16,8 @@ import { explain } from '../../../src/scheduler/explain/explain.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
 import { checkInvariants } from '../../invariants.js';
+import { plan } from '../../plan.js';
 import { slow } from '../../slow.js';
-import { plan } from '../../support/plan.js';
 import { bare, Cluster, handler, item, Replica, register, submit } from './helpers.js';
 
 const many = (

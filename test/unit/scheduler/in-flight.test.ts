@@ -9,8 +9,8 @@ import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
+import { plan } from '../../plan.js';
 import { slow } from '../../slow.js';
-import { plan } from '../../support/plan.js';
 import { handler, item, Replica, register, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;

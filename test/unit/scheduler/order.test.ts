@@ -7,10 +7,10 @@ import type { Command } from '../../../src/model/command.js';
 import { nodeId, session, taskId } from '../../../src/model/ids.js';
 import { InFlight } from '../../../src/scheduler/in-flight/in-flight.js';
 import t from '../../exact-tap.js';
+import { plan } from '../../plan.js';
 import { drawQueueSettings } from '../../sim/queue-settings.js';
 import { SimRandom } from '../../sim/random.js';
 import { slow } from '../../slow.js';
-import { plan } from '../../support/plan.js';
 import { bare, item, Replica, register, submit } from '../cluster/helpers.js';
 
 const NODE = nodeId('n');

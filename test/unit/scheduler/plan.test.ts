@@ -28,8 +28,8 @@ import { findObstacles } from '../../../src/scheduler/explain/filters.js';
 import { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';
+import { hasPlaceable, type Placement, plan } from '../../plan.js';
 import { slow } from '../../slow.js';
-import { hasPlaceable, type Placement, plan } from '../../support/plan.js';
 import { bare, Cluster, Replica, register, submit } from '../cluster/helpers.js';
 
 const into = (c: Cluster, pairsMax = 1000) =>

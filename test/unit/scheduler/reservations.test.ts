@@ -8,8 +8,8 @@ import { explain } from '../../../src/scheduler/explain/explain.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
+import { plan } from '../../plan.js';
 import { packageRoot } from '../../support/package-root.js';
-import { plan } from '../../support/plan.js';
 import { loadBuild, ReplayCluster, type Request } from '../../support/scheduler/cluster.js';
 import { submit } from '../cluster/helpers.js';
 

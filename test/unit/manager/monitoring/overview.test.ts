@@ -8,7 +8,7 @@ import {
 import { utilizationPercent } from '../../../../src/manager/api/handlers/overview.js';
 import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
 import t from '../../../exact-tap.js';
-import { plan } from '../../../support/plan.js';
+import { plan } from '../../../plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';
 
 t.test('the documentation lists every code of an alert with its level', async (t) => {

@@ -2,7 +2,7 @@
  * The size of the managers' databases while many tasks pass through a cluster that keeps few. At
  * each stop, one database's peak size since the last stop is compared with its content. Exits with
  * 1 above LIMIT.
- * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--event-retention
+ * `node dist/bench/checks/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--event-retention
  * 1GiB]`
  */
 import { cpSync, type Dirent, readdirSync, statSync } from 'node:fs';
@@ -10,12 +10,12 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Level } from 'level';
-import { QuorateClient } from '../src/client/index.js';
-import { Worker } from '../src/worker/index.js';
-import { DATABASE } from '../storage/directory.js';
-import { remove, temporary, waitFor } from '../test/support/processes.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../../src/client/index.js';
+import { Worker } from '../../src/worker/index.js';
+import { DATABASE } from '../../storage/directory.js';
+import { remove, temporary, waitFor } from '../../test/support/processes.js';
+import { number, printTable, progress } from '../../test/support/report.js';
+import { QuorateProcesses } from '../support/quorate.js';
 
 /** The largest allowed ratio of size to content. */
 const LIMIT = 3;

@@ -3,7 +3,7 @@
  * Debian's 768 connections. One client holds many `run` calls, callers without a token send bodies,
  * and every 17th task of a backlog misses the same deadline. Exits with 1 after an election or a
  * failed call. With `--failover` the leader is then killed, before the remaining runs finish.
- * `node dist/bench/proxy.js [--backlog 34000] [--waits 5000] [--strangers 16] [--failover]`
+ * `node dist/bench/checks/proxy.js [--backlog 34000] [--waits 5000] [--strangers 16] [--failover]`
  */
 import { randomBytes } from 'node:crypto';
 import { subscribe } from 'node:diagnostics_channel';
@@ -11,15 +11,15 @@ import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import type { Child } from '../src/cli/lib/children.js';
-import { QuorateClient, Worker } from '../src/index.js';
-import { withSystemCa } from '../src/protocol/token.js';
-import { silentLogger } from '../src/shared/logger.js';
-import { LocalCluster } from '../test/support/local-cluster.js';
-import { end, freePorts, Remote, temporary, waitFor } from '../test/support/processes.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { longPasses } from './support/long-passes.js';
-import { startNginx } from './support/nginx.js';
+import type { Child } from '../../src/cli/lib/children.js';
+import { QuorateClient, Worker } from '../../src/index.js';
+import { withSystemCa } from '../../src/protocol/token.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { end, freePorts, Remote, temporary, waitFor } from '../../test/support/processes.js';
+import { number, printTable, progress } from '../../test/support/report.js';
+import { longPasses } from '../support/long-passes.js';
+import { startNginx } from '../support/nginx.js';
 
 const { values } = parseArgs({
   options: {
@@ -36,7 +36,7 @@ const directory = temporary('proxy');
 const passes = join(directory, 'passes');
 const [port, ...upstreams] = await freePorts(4);
 const address = `http://127.0.0.1:${port}`;
-const support = (name: string): string => join(import.meta.dirname, 'support', name);
+const support = (name: string): string => join(import.meta.dirname, '../support', name);
 
 const sockets: Socket[] = [];
 subscribe('net.client.socket', (message) => sockets.push((message as { socket: Socket }).socket));

@@ -2,22 +2,22 @@
  * Three managers behind the guide's nginx, of which one is frozen with SIGSTOP. A client waits for
  * tasks that end at even intervals. Prints how long after its handler each result has arrived, and
  * how many requests the waits have sent. Exits with 1 if a wait has failed.
- * `node dist/bench/hung-manager.js [--hang follower|leader|none] [--waits 144] [--seconds 20]
+ * `node dist/bench/checks/hung-manager.js [--hang follower|leader|none] [--waits 144] [--seconds 20]
  * [--python] [--one-by-one] [--tree DIR]`, where DIR is another built checkout, whose client is used.
  */
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
-import { QuorateClient, Worker } from '../src/index.js';
-import { withSystemCa } from '../src/protocol/token.js';
-import { silentLogger } from '../src/shared/logger.js';
-import { LocalCluster } from '../test/support/local-cluster.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { end, freePorts, temporary, waitFor } from '../test/support/processes.js';
-import { PYTHON } from '../test/support/python.js';
-import { number, printTable } from '../test/support/report.js';
-import { startNginx } from './support/nginx.js';
+import { QuorateClient, Worker } from '../../src/index.js';
+import { withSystemCa } from '../../src/protocol/token.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { end, freePorts, temporary, waitFor } from '../../test/support/processes.js';
+import { PYTHON } from '../../test/support/python.js';
+import { number, printTable } from '../../test/support/report.js';
+import { startNginx } from '../support/nginx.js';
 
 const { values } = parseArgs({
   options: {

@@ -1,16 +1,18 @@
 /**
  * One manager with TLS and a small share of a core is paused, while each of some clients submits a
- * task a second. Prints the submits that succeed in each period. It needs root, for a cgroup.
- * `node dist/bench/stall.js [--base FOLDER] [--cpu 0.05] [--clients 12] [--periods 6]`
+ * task a second. Prints the submits that succeed in each period. Exits with 1 if the manager
+ * has not recovered by the last period. It needs root, for a cgroup.
+ * `node dist/bench/checks/stall.js [--base FOLDER] [--cpu 0.05] [--clients 12] [--periods 6]`
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../test/support/local-cluster.js';
-import { printTable } from '../test/support/report.js';
-import { limitCpu } from './support/cpu-limit.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { printTable } from '../../test/support/report.js';
+import { limitCpu } from '../support/cpu-limit.js';
+import { requireAtLeast } from '../support/verdict.js';
 
 const PERIOD_MS = 5000;
 const PAUSE_MS = 5000;
@@ -29,7 +31,7 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
   const directory = mkdtempSync(join(tmpdir(), 'quorate-stall-'));
   const mainOf = () => join(managerBuild, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, mainOf });
-  const sdk: typeof import('../src/client/index.js') = await import(
+  const sdk: typeof import('../../src/client/index.js') = await import(
     resolve(clientBuild, 'dist/src/client/index.js')
   );
   const clients = Array.from(
@@ -64,6 +66,10 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
   for (const manager of cluster.managers.values()) await cluster.kill(manager);
   await cluster.close();
   rmSync(directory, { recursive: true, force: true });
+  if (managerBuild === '.' && clientBuild === '.') {
+    const offered = (clients.length * PERIOD_MS) / 1000;
+    requireAtLeast('submits in the last period', after.at(-1), offered / 2);
+  }
   return [managerBuild, clientBuild, String(before), after.join(' ')];
 }
 

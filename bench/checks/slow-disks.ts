@@ -1,14 +1,14 @@
 /**
  * Submits and elections while strace delays the syncs of real managers. It needs the right to trace
  * other processes. Exits with 1 if slow disks alone cause an election, or a hung one causes none.
- * `node dist/bench/slow-disks.js [--seconds 15]`
+ * `node dist/bench/checks/slow-disks.js [--seconds 15]`
  */
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../src/client/index.js';
-import type { LeaderResponse } from '../src/protocol/schemas/cluster.js';
-import { end, start, waitFor } from '../test/support/processes.js';
-import { printTable, progress, series, spread } from '../test/support/report.js';
-import { getJson, QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../../src/client/index.js';
+import type { LeaderResponse } from '../../src/protocol/schemas/cluster.js';
+import { end, start, waitFor } from '../../test/support/processes.js';
+import { printTable, progress, series, spread } from '../../test/support/report.js';
+import { getJson, QuorateProcesses } from '../support/quorate.js';
 
 const { values } = parseArgs({ options: { seconds: { type: 'string', default: '15' } } });
 const CASES = [

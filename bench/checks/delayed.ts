@@ -1,16 +1,16 @@
 /**
  * The cost of delayed tasks: the leader's CPU use while nothing is due, and the start delay of
- * tasks that are due in the same second. `node dist/bench/delayed.js [--tasks 1000000] [--due
+ * tasks that are due in the same second. `node dist/bench/checks/delayed.js [--tasks 1000000] [--due
  * 10000]`. Fails if the limits below are exceeded.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { QuorateClient } from '../src/client/index.js';
-import { Worker } from '../src/worker/index.js';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { waitFor } from '../test/support/processes.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../../src/client/index.js';
+import { Worker } from '../../src/worker/index.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import { waitFor } from '../../test/support/processes.js';
+import { number, printTable, progress } from '../../test/support/report.js';
+import { QuorateProcesses } from '../support/quorate.js';
 
 const MAX_IDLE_SHARE = 0.05;
 const MAX_LATE_MS = 2000;

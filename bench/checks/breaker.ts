@@ -1,21 +1,23 @@
 /**
  * Scores the treatment of failing nodes in random situations, against no breaker and another build.
- * Time is virtual, so equal seeds give equal results on any machine.
+ * Time is virtual, so equal seeds give equal results on any machine. Exits with 1 unless the breaker
+ * prevents at least half of the needless failures.
  *
- *   node dist/bench/breaker.js [--base CLONE] [--first-seed 0] [--situations 400] [--worst 3]
+ *   node dist/bench/checks/breaker.js [--base CLONE] [--first-seed 0] [--situations 400] [--worst 3]
  */
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../test/support/package-root.js';
-import { printTable } from '../test/support/report.js';
-import { loadBuild } from '../test/support/scheduler/cluster.js';
-import { mean } from '../test/support/scheduler/replay.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { printTable } from '../../test/support/report.js';
+import { loadBuild } from '../../test/support/scheduler/cluster.js';
+import { mean } from '../../test/support/scheduler/replay.js';
 import {
   drawSituation,
   FAMILIES,
   playSituation,
   type Score,
-} from '../test/support/scheduler/situations.js';
+} from '../../test/support/scheduler/situations.js';
+import { requireAtMost } from '../support/verdict.js';
 
 const { values } = parseArgs({
   options: {
@@ -76,3 +78,7 @@ for (const [name, regret] of Object.entries(REGRETS)) {
   for (const result of results.slice(0, Number(values.worst)))
     process.stdout.write(`${JSON.stringify(result, rounded).replaceAll('"', '')}\n`);
 }
+
+const sumFailures = (side: 'none' | 'ours'): number =>
+  sum(results.map((each) => each[side].needlessFailures));
+requireAtMost('needless failures in all situations', sumFailures('ours'), sumFailures('none') / 2);

@@ -1,10 +1,10 @@
-import { anyPlaceable } from '../../src/cluster/state/queue.js';
-import type { ClusterState } from '../../src/cluster/state/state.js';
-import type { NodeId } from '../../src/model/ids.js';
-import type { ClusterTime } from '../../src/model/time.js';
-import type { InFlight } from '../../src/scheduler/in-flight/in-flight.js';
-import type { Placement } from '../../src/scheduler/pass.js';
-import { Scheduler } from '../../src/scheduler/scheduler.js';
+import { anyPlaceable } from '../src/cluster/state/queue.js';
+import type { ClusterState } from '../src/cluster/state/state.js';
+import type { NodeId } from '../src/model/ids.js';
+import type { ClusterTime } from '../src/model/time.js';
+import type { InFlight } from '../src/scheduler/in-flight/in-flight.js';
+import type { Placement } from '../src/scheduler/pass.js';
+import { Scheduler } from '../src/scheduler/scheduler.js';
 
 export type { Placement };
 

@@ -1,17 +1,17 @@
 /**
  * Floods slow managers with one kind of request after the other, while single tasks run. Exits with
  * 1 if a flood causes an election or the loss of a node.
- * `node dist/bench/floods.js [--seconds 10] [--manager-cpu 0.25] [--only lists,replays]`
+ * `node dist/bench/checks/floods.js [--seconds 10] [--manager-cpu 0.25] [--only lists,replays]`
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
-import { QuorateClient } from '../src/client/index.js';
-import { waitFor } from '../test/support/processes.js';
-import { number, printTable, progress } from '../test/support/report.js';
-import { limitCpu } from './support/cpu-limit.js';
-import { Fleet, WATCHED } from './support/fleet.js';
-import { QuorateProcesses } from './support/quorate.js';
+import { QuorateClient } from '../../src/client/index.js';
+import { waitFor } from '../../test/support/processes.js';
+import { number, printTable, progress } from '../../test/support/report.js';
+import { limitCpu } from '../support/cpu-limit.js';
+import { Fleet, WATCHED } from '../support/fleet.js';
+import { QuorateProcesses } from '../support/quorate.js';
 
 const { values } = parseArgs({
   options: {

@@ -2,7 +2,7 @@
  * Large inputs while the kernel limits the bandwidth between real managers. All their connections
  * share one queue, which drops packets when it is full. It needs root, for a network namespace.
  * Exits with 1 if a slow link causes an election, or a submit fails.
- * `node dist/bench/slow-links.js [--base FOLDER] [--mbits 10,5,2]`
+ * `node dist/bench/checks/slow-links.js [--base FOLDER] [--mbits 10,5,2]`
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -10,8 +10,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { LocalCluster } from '../test/support/local-cluster.js';
-import { printTable } from '../test/support/report.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { printTable } from '../../test/support/report.js';
 
 const { values } = parseArgs({
   options: {
@@ -41,7 +41,7 @@ async function measure(build: string, mbits: string) {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-links-'));
   const mainOf = () => join(build, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
-  const sdk: typeof import('../src/client/index.js') = await import(
+  const sdk: typeof import('../../src/client/index.js') = await import(
     resolve(build, 'dist/src/client/index.js')
   );
   const client = new sdk.QuorateClient({

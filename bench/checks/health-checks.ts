@@ -1,17 +1,19 @@
 /**
  * The CPU time of a worker whose containers do nothing but pass a `run` check with the default
  * settings, beside the build in `--base`. The sides alternate. This needs Docker and root.
- * `node dist/bench/health-checks.js --base CLONE [--instances 20] [--seconds 15] [--rounds 3]`
+ * Exits with 1 if an instance is not healthy, or if the checks take too much CPU time.
+ * `node dist/bench/checks/health-checks.js [--base CLONE] [--instances 20] [--seconds 15] [--rounds 3]`
  */
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
-import { cpuMs } from '../test/support/cpu-time.js';
-import { LocalCluster } from '../test/support/local-cluster.js';
-import { packageRoot } from '../test/support/package-root.js';
-import { IMAGE, PrivateEngine } from '../test/support/private-engine.js';
-import { temporary, waitFor } from '../test/support/processes.js';
-import { printTable, ratios, series, spread, writeResult } from '../test/support/report.js';
+import { cpuMs } from '../../test/support/cpu-time.js';
+import { LocalCluster } from '../../test/support/local-cluster.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { IMAGE, PrivateEngine } from '../../test/support/private-engine.js';
+import { temporary, waitFor } from '../../test/support/processes.js';
+import { printTable, ratios, series, spread, writeResult } from '../../test/support/report.js';
+import { requireAtLeast, requireAtMost } from '../support/verdict.js';
 
 const { values } = parseArgs({
   options: {
@@ -21,7 +23,6 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '3' },
   },
 });
-if (values.base === undefined) throw new Error('give --base, or run make bench NAME=health-checks');
 const instances = Number(values.instances);
 const seconds = Number(values.seconds);
 const rounds = Number(values.rounds);
@@ -63,8 +64,9 @@ const createSide = (name: string, build: string) => ({
   cpu: [] as number[],
   healthy: [] as number[],
 });
-const base = createSide('base', resolve(values.base));
-const sides = [createSide('this build', packageRoot()), base];
+const own = createSide('this build', packageRoot());
+const base = values.base === undefined ? own : createSide('base', resolve(values.base));
+const sides = [...new Set([own, base])];
 for (let round = 0; round < rounds; round++)
   for (const side of sides) {
     const engine = await PrivateEngine.start();
@@ -83,4 +85,7 @@ printTable(
   ['', 'healthy instances', 'CPU ms/s', 'over base'],
   rows.map(({ name, ...figures }) => [name, ...Object.values(figures).map(spread)]),
 );
-writeResult('health-checks', { instances, seconds, rounds, rows });
+if (base !== own) writeResult('health-checks', { instances, seconds, rounds, rows });
+requireAtLeast('healthy instances', Math.min(...own.healthy), instances);
+// 0.7.0 took 1.6 ms a second for each container, and 0.6.0 took 59.
+requireAtMost('CPU ms a second for a container', series(own.cpu).median / instances, 8);

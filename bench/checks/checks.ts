@@ -1,0 +1,122 @@
+import type { ListParts } from '../../test/checks/part.js';
+import { DOCKER } from '../../test/checks/tools.js';
+
+export const listParts: ListParts = (size) => [
+  {
+    name: 'delayed',
+    what: 'On an idle machine, a million delayed tasks cost almost no CPU, and 10,000 that are due at once start within two seconds.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/delayed.js'],
+  },
+  {
+    name: 'footprint',
+    what: 'Many tasks pass through a cluster that keeps a few, and its directories stay within three times what they hold.',
+    tier: 'nightly',
+    command: [
+      'node',
+      'dist/bench/checks/footprint.js',
+      '--tasks',
+      size(100_000, 10_000_000),
+      '--kept',
+      size(10_000, 100_000),
+      '--stops',
+      size(2, 5),
+      '--event-retention',
+      '16MiB',
+    ],
+  },
+  {
+    name: 'floods',
+    what: 'Slow managers are flooded with each kind of request, and lose neither their leader nor a node.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/floods.js'],
+    tools: ['root'],
+  },
+  {
+    name: 'hung-manager',
+    what: 'Behind a real nginx, every wait gets its result although one of three managers is frozen.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/hung-manager.js'],
+    tools: ['nginx'],
+    reads: ['pages'],
+  },
+  {
+    name: 'proxy',
+    what: 'Behind a real nginx, 5,000 waits, scattered deadlines and callers without a token cause no election and no failed call.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/proxy.js'],
+    tools: ['nginx'],
+    reads: ['pages'],
+  },
+  {
+    name: 'slow-disks',
+    what: 'Slow syncs cause no election, and a disk that hangs does.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/slow-disks.js'],
+    tools: ['root', 'strace'],
+  },
+  {
+    name: 'slow-links',
+    what: 'Large inputs on links of 2 Mbit/s cause no election and no failed submit.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/slow-links.js'],
+    tools: ['root', 'tc'],
+  },
+  {
+    name: 'stall',
+    what: 'A manager with TLS and a twentieth of a core serves its clients again after a pause.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/stall.js'],
+    tools: ['root'],
+  },
+  {
+    name: 'health-checks',
+    what: 'Twenty containers with command checks are healthy, and cost their worker little CPU time.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/health-checks.js', '--rounds', '1'],
+    tools: DOCKER,
+  },
+  {
+    name: 'breaker',
+    what: 'In random situations with broken nodes, the breaker prevents at least half of the needless failures.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/checks/breaker.js'],
+  },
+  // These also measure tables of bench/README.md.
+  {
+    name: 'heap',
+    what: 'The state limit charges at least as much for a pending task as the task takes.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/heap.js', '--cases', 'all', '--tasks', size(100_000, 1_000_000)],
+  },
+  {
+    name: 'waiting',
+    what: 'As many reminders and sleeping handlers fit into a small heap as the guide to sizing says.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/waiting.js', '--rounds', '1', '--parts', 'reminders,sleepers'],
+  },
+  {
+    name: 'aged',
+    what: 'An agent with many finished tasks takes at most 220 MiB after its start.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/aged.js', '--rounds', '1', '--tasks', size(100_000, 1_000_000)],
+  },
+  {
+    name: 'payload-backlog',
+    what: 'With gigabytes of pending inputs, no manager takes more than 512 MiB.',
+    tier: 'nightly',
+    command: ['node', 'dist/bench/payload-backlog.js', '--gib', size(1, 5)],
+  },
+  {
+    name: 'fleet',
+    what: 'Thousands of workers lose no task and no node when their leader dies.',
+    tier: 'release',
+    command: ['node', 'dist/bench/fleet.js'],
+  },
+  {
+    name: 'soak',
+    what: 'An hour of mixed load ends no task wrongly, and leaves the managers equal.',
+    tier: 'release',
+    command: ['node', 'dist/bench/soak.js'],
+  },
+];

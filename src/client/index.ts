@@ -33,7 +33,7 @@ export type {
   TaskView,
 } from '../protocol/schemas/tasks.js';
 export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
-export type { VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
+export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type {
   SubmittedWorkflow,
   WorkflowGraph,

@@ -7,7 +7,7 @@ import type { SerializedValue, StoredValue } from './payload.js';
 import type { Preemption } from './preemption.js';
 import type { PrefetchState } from './prefetch.js';
 import type { HistoryHeader, Suspension } from './stored-history.js';
-import type { ClusterTime } from './time.js';
+import type { ClusterTime, WallTime } from './time.js';
 
 export type Json =
   | null
@@ -668,6 +668,23 @@ export interface Capabilities {
   };
 }
 
+/**
+ * The data of a replaced volume. Nothing mounts it, and it stays on its node until a user deletes
+ * it. `id` tells it from other copies of the same volume.
+ */
+export interface SetAsideCopy {
+  readonly name: string;
+  readonly id: string;
+  /** The absolute path of its directory on the node. */
+  readonly path: string;
+  /** The space that it takes on the disk, or null until the worker has measured that. */
+  readonly bytes: number | null;
+  readonly setAsideAt: WallTime;
+}
+
+/** The field is undefined unless there is a copy, so that a manager of 0.7.0 never reads it. */
+type WithSetAsideCopies = { setAsideCopies?: readonly SetAsideCopy[] | undefined };
+
 /** What a worker declares about its node when it registers. */
 export const NODE_SPEC = {
   /** This is null if the worker declared no capabilities. The node then gets tasks of all kinds. */
@@ -682,6 +699,7 @@ export const NODE_SPEC = {
   volumes: null as
     | readonly { readonly name: string; readonly id: string; readonly generation?: number }[]
     | null,
+  ...({ setAsideCopies: undefined } as WithSetAsideCopies),
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
   /** The address at which others can reach the node's instances, or null if none was declared. */

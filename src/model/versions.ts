@@ -27,7 +27,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(PROGRAM_ROWS, 'run.'),
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
-  nodeSpecs: {},
+  nodeSpecs: { setAsideCopies: 5 },
   results: {},
 };
 

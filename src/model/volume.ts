@@ -48,7 +48,13 @@ export interface Volume extends VolumeRef {
 export interface VolumeChanges {
   readonly create: readonly VolumeRef[];
   readonly delete: readonly VolumeRef[];
+  /** Volumes that other data has replaced. A worker of 0.7.0 ignores this, and keeps their files. */
+  readonly setAside?: readonly VolumeRef[];
+  /** Copies that were set aside, and that a user has now deleted. */
+  readonly deleteCopies?: readonly VolumeRef[];
 }
+
+export const MAX_SET_ASIDE_COPIES = 1000;
 
 export const isSameVolume = (a: VolumeRef, b: VolumeRef | undefined): boolean =>
   a.name === b?.name && a.id === b.id;

@@ -372,6 +372,10 @@ const ROWS = {
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },
   moveVolume: { body: volumes.MoveVolumeBodySchema, response: volumes.VolumeViewSchema },
   deleteVolume: { response: volumes.DeleteVolumeResponseSchema },
+  deleteVolumeCopy: {
+    query: volumes.DeleteCopyQuerySchema,
+    response: volumes.DeleteVolumeResponseSchema,
+  },
   listEndpoints: { response: services.EndpointsResponseSchema },
   listServiceTargets: {
     query: services.ServiceTargetsQuerySchema,

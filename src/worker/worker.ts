@@ -341,6 +341,9 @@ export class Worker {
           volumes: this.#volumes.declared,
           volumeLeftovers: this.#volumes.removals.list(),
         }),
+        ...(this.#volumes.setAsideCopies.length > 0 && {
+          setAsideCopies: [...this.#volumes.setAsideCopies],
+        }),
         ...(this.#containers?.limitsMemory === false && { limitsContainerMemory: false }),
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous

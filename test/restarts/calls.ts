@@ -563,6 +563,10 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: { nodeId: node(), allowOutdated: one(true, true, false) },
     }),
   },
+  deleteVolumeCopy: {
+    weight: 0.1,
+    request: (_, { volume }) => ({ ...byId(volume()), query: { copy: '1' } }),
+  },
   deleteVolume: { weight: 0.5, request: (_, { volume }) => byId(volume()) },
 
   registerNode: {

@@ -63,6 +63,12 @@ export class SimVolumes implements VolumeStore {
   delete({ name }: VolumeRef): void {
     this.#own.delete(name);
   }
+
+  setAside(volume: VolumeRef): void {
+    this.delete(volume);
+  }
+
+  deleteCopy(): void {}
 }
 
 /** What each machine measures. */

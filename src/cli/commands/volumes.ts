@@ -1,7 +1,7 @@
 import type { Command } from 'commander';
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
-import { formatTime, printList, printResult } from '../../terminal/output.js';
+import { formatBytes, formatTime, printList, printResult } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import {
   type ClusterFlags,
@@ -12,7 +12,7 @@ import {
 } from '../lib/command.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { parseId } from '../lib/parse.js';
-import { column, formatFields } from '../lib/table.js';
+import { column, formatFields, formatItems } from '../lib/table.js';
 
 export const command = (): Command =>
   createListCommand(
@@ -22,9 +22,17 @@ export const command = (): Command =>
     .argument('[name]', 'show this volume, and what uses it')
     .action((name: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async (client) => {
-        if (name === undefined)
+        if (name === undefined) {
           printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
-        else
+          const copies = await client.volumes.listSetAside();
+          if (copies.length > 0)
+            printList(
+              flags,
+              copies.map((copy) => ({ ...copy, state: 'setAside' })),
+              formatCopies,
+              '',
+            );
+        } else
           printResult(
             flags,
             await client.volumes.get(await resolveId(client, 'volume', name)),
@@ -41,13 +49,18 @@ export const command = (): Command =>
     )
     .addCommand(
       createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
-        .argument('<name...>', 'the volumes')
+        .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
         .action((names: string[], flags: ClusterFlags) => {
-          const requested = names.map((each) => parseId(each, 'volume'));
+          const requested = names.map((each) =>
+            each.replace(/^[^@]*/, (name) => parseId(name, 'volume')),
+          );
           return withClient(flags, (client) =>
             forEachId(requested, async (name) => {
-              const id = await resolveId(client, 'volume', name, true);
-              const { data, detail } = await client.volumes.delete(id);
+              const [volume = '', copy] = name.split('@');
+              const { data, detail } =
+                copy === undefined
+                  ? await client.volumes.delete(await resolveId(client, 'volume', name, true))
+                  : await client.volumes.deleteCopy(volume, copy);
               const text = {
                 removed: `${name} is deleted`,
                 pending: `${name} is being deleted: ${detail}`,
@@ -79,6 +92,18 @@ const formatVolumes = (volumes: readonly VolumeView[]): string =>
     column('NODE', ({ nodeId }) => nodeId),
     column('STATE', ({ state }) => state),
   ]);
+
+const formatCopies = (copies: readonly SetAsideView[]): string =>
+  `\nThis data was replaced, and stays until you run quorate volumes delete NAME@ID:\n${formatItems(
+    copies,
+    [
+      column('SET ASIDE', ({ name, id }) => `${name}@${id}`),
+      column('NODE', ({ nodeId }) => nodeId),
+      column('SIZE', ({ bytes }) => (bytes === null ? '?' : formatBytes(bytes))),
+      column('SINCE', ({ setAsideAt }) => formatTime(setAsideAt)),
+      column('PATH', ({ path }) => path),
+    ],
+  )}`;
 
 function formatVolume(volume: VolumeView): string {
   const { name, nodeId, state, problem, createdAt, usedBy = [] } = volume;

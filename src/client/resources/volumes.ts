@@ -1,5 +1,5 @@
 import { fromProblem } from '../../protocol/errors.js';
-import type { VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
+import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
@@ -15,6 +15,14 @@ export class VolumesApi {
   /** All volumes, sorted by name. */
   list(): List<VolumeView> {
     return this.#caller.list('listVolumes', {}, (page) => page.volumes);
+  }
+
+  /**
+   * The data of replaced volumes that nodes have set aside, sorted by name. Each copy has its node,
+   * its path and its size in bytes, and stays until you call `deleteCopy` with the copy's `id`.
+   */
+  async listSetAside(): Promise<SetAsideView[]> {
+    return (await this.#caller.request('listVolumes', {})).setAside ?? [];
   }
 
   /** A volume, and what uses it. Throws QuorateError volumeNotFound. */
@@ -52,8 +60,8 @@ export class VolumesApi {
   /**
    * Deletes a volume, and waits up to 3 s for its worker to remove the files. In the result, `data`
    * is `removed`, `pending` (for example, because the node is down) or `left` (the worker could not
-   * remove the files). In the last two cases, `detail` says where the files are. Needs the role
-   * execute.
+   * remove the files). In the last two cases, `detail` says where the files are. If the node is down,
+   * the files will be erased when the node returns. Needs the role execute.
    *
    * @throws QuorateError volumeNotFound; volumeConflict if a service, schedule or task names it.
    */
@@ -66,5 +74,17 @@ export class VolumesApi {
     if (result.kind === 'ok' && result.response.data !== undefined)
       return { data: result.response.data, detail: result.response.detail };
     return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
+  }
+
+  /**
+   * Deletes a copy that `listSetAside` lists, and returns the same as `delete`. The volume itself is
+   * not changed. Needs the role execute.
+   *
+   * @throws QuorateError volumeNotFound; volumeConflict if the copy's node is down.
+   */
+  async deleteCopy(name: string, id: string): Promise<VolumeDeletion> {
+    const input = { params: { id: name }, query: { copy: id } };
+    const { data, detail } = await this.#caller.request('deleteVolumeCopy', input);
+    return { data, detail };
   }
 }

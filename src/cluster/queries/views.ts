@@ -202,7 +202,10 @@ export function scheduledTaskView(
 }
 
 export interface NodeSnapshot
-  extends Omit<Node, 'queues' | 'draining' | 'failureRates' | 'recoveries' | 'volumes'> {
+  extends Omit<
+    Node,
+    'queues' | 'draining' | 'failureRates' | 'recoveries' | 'volumes' | 'setAsideCopies'
+  > {
   slowed: string[];
   degraded: string[];
   stuckTasks: number;
@@ -214,7 +217,7 @@ export interface NodeSnapshot
 }
 
 export function nodeView(node: NodeEntry): NodeSnapshot {
-  const { volumes: _, ...spec } = pickFields(NODE_SPEC, node);
+  const { volumes: _, setAsideCopies: _copies, ...spec } = pickFields(NODE_SPEC, node);
   const prefetched = countPrefetched(node);
   return {
     id: node.id,

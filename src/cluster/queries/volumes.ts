@@ -66,15 +66,38 @@ export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {
     : null;
 }
 
-/** What the node's worker must create or delete, or null. */
-export function getVolumeChanges({ volumes }: ClusterState, nodeId: NodeId): VolumeChanges | null {
-  const own = volumes.listOn(nodeId);
-  const select = (state: Volume['state']): VolumeRef[] =>
-    own.filter((each) => each.state === state).map(({ name, id }) => ({ name, id }));
-  return own.every(({ state }) => state === 'created')
-    ? null
-    : { create: select('creating'), delete: select('deleting') };
+/**
+ * Whether the files of a deleted volume must be kept. Suppose that a node dies, and a user deletes
+ * its volume in order to create that volume on another node. If the first node returns after all,
+ * it has the newest data, which the user never meant to destroy.
+ */
+export function mustSetAside({ volumes }: ClusterState, deleted: Volume): boolean {
+  const successor = volumes.byName.get(deleted.name);
+  return successor !== undefined && successor.nodeId !== deleted.nodeId;
 }
+
+/** What the node's worker must create, delete or set aside, or null. */
+export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeChanges | null {
+  const own = state.volumes.listOn(nodeId);
+  if (own.every((each) => each.state === 'created')) return null;
+  const select = (test: (volume: Volume) => boolean): VolumeRef[] =>
+    own.filter(test).map(({ name, id }) => ({ name, id }));
+  const setAside = select((each) => each.state === 'deleting' && mustSetAside(state, each));
+  return {
+    create: select((each) => each.state === 'creating'),
+    delete: select((each) => each.state === 'deleting' && !mustSetAside(state, each)),
+    ...(setAside.length > 0 && { setAside }),
+  };
+}
+
+/** The copies that nodes have set aside, sorted by their name and their age. PERF: O(nodes). */
+export const listSetAsideCopies = ({ nodes }: ClusterState, scope: Scope) =>
+  [...nodes.values()]
+    .flatMap(({ id: nodeId, setAsideCopies = [] }) =>
+      setAsideCopies.map((each) => ({ ...each, nodeId })),
+    )
+    .filter(({ name }) => inScope(scope, name))
+    .sort((a, b) => (a.name === b.name ? a.setAsideAt - b.setAsideAt : a.name < b.name ? -1 : 1));
 
 /** The first of a task's volumes to which it cannot write while another service has a replica. */
 export function findKeptVolume({ services, volumes }: ClusterState, { options }: Requirements) {

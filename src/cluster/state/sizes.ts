@@ -320,6 +320,7 @@ export function nodeBytes({
   devices,
   secrets,
   volumes,
+  setAsideCopies,
   metrics,
   address,
 }: NodeSpec & Partial<Pick<Node, 'queues'>>): number {
@@ -328,6 +329,7 @@ export function nodeBytes({
     NODE_BYTES +
     valueBytes(queues) +
     (volumes?.length ? valueBytes(volumes) : 0) +
+    (setAsideCopies ? valueBytes(setAsideCopies) : 0) +
     (address ? valueBytes(address) : 0) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +

@@ -9,6 +9,7 @@ import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { MonotonicTime } from '../../model/time.js';
+import type { VolumeRef } from '../../model/volume.js';
 import type {
   Assignment,
   AssignmentUpdate,
@@ -55,6 +56,8 @@ export class Watch
   isOfAdmin = false;
   /** The next set has changes of volumes, if only empty ones, after which a worker lists its own. */
   isScanDue = false;
+  /** The next set asks the worker to delete these copies, which it has set aside. */
+  readonly copiesToDelete: VolumeRef[] = [];
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
   readonly hosts = new SentHosts();
@@ -219,7 +222,9 @@ export class Watch
       this.#clearPending();
       this.isQuiet ||= this.confirms && state.nodes.size > MAX_NODES_WITH_HEARTBEATS;
       const scan = this.isScanDue ? { create: [], delete: [] } : null;
-      const volumes = getVolumeChanges(state, this.nodeId) ?? scan;
+      const changes = getVolumeChanges(state, this.nodeId) ?? scan;
+      const deleteCopies = this.copiesToDelete.splice(0);
+      const volumes = changes && { ...changes, ...(deleteCopies.length > 0 && { deleteCopies }) };
       this.isScanDue = false;
       return {
         type: 'set',

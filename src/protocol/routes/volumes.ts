@@ -27,4 +27,11 @@ export const volumeRoutes = {
     summary:
       'Delete a volume and its data, unless the volume is in use. The response waits up to 3 seconds for the worker to remove the files',
   },
+  deleteVolumeCopy: {
+    ...EXECUTE,
+    method: 'DELETE',
+    path: '/v1/volumes/:id/copies',
+    summary:
+      'Delete a copy of a volume that a node has set aside. The volume itself is not changed',
+  },
 } as const satisfies Record<string, Route>;

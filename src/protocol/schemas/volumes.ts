@@ -32,6 +32,30 @@ export const VolumeLeftoverSchema = Type.Object({
   ),
 });
 
+export const SetAsideCopySchema = Type.Object({
+  name: Type.String({ pattern: VOLUME_NAME_PATTERN, description: 'The name of the volume' }),
+  id: Type.String({
+    pattern: VOLUME_ID_PATTERN,
+    description: 'Tells this copy from other copies of the same volume',
+  }),
+  path: Type.String({ maxLength: 4096, description: 'The directory of the copy on its node' }),
+  bytes: Nullable(
+    Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: 'The space that the copy takes on the disk, or null until that is measured',
+    }),
+  ),
+  setAsideAt: Type.Integer({
+    minimum: 0,
+    maximum: 8.64e15,
+    description: 'When the copy was set aside, in milliseconds since 1970',
+  }),
+});
+const SetAsideViewSchema = Type.Object({ ...SetAsideCopySchema.properties, nodeId: Type.String() });
+/** The data of a volume that was replaced. It stays on its node until somebody deletes it. */
+export type SetAsideView = Static<typeof SetAsideViewSchema>;
+
 export const VolumeDeletionSchema = Type.Object({
   data: Type.Enum(['removed', 'pending', 'left'], {
     description:
@@ -78,7 +102,18 @@ export type VolumeView = Static<typeof VolumeViewSchema>;
 
 export const VolumesResponseSchema = Type.Object({
   volumes: Type.Array(VolumeViewSchema),
+  setAside: Type.Optional(
+    Type.Array(SetAsideViewSchema, {
+      description: 'The data of replaced volumes that nodes still have. Missing if there is none',
+    }),
+  ),
   revision: Type.Integer(),
+});
+export const DeleteCopyQuerySchema = Closed({
+  copy: Type.String({
+    pattern: VOLUME_ID_PATTERN,
+    description: 'The id of the copy',
+  }),
 });
 export const VolumeNodeBodySchema = Closed({ nodeId: Id });
 export const MoveVolumeBodySchema = Closed({

@@ -28,6 +28,7 @@ import { MAX_REPORTED_ATTEMPTS } from '../../model/task-usage.js';
 import {
   type DeclaredVolume,
   MAX_LEFTOVERS,
+  MAX_SET_ASIDE_COPIES,
   type VolumeChanges,
   type VolumeRef,
   type VolumeUse,
@@ -47,7 +48,7 @@ import {
   TaskRequestSchema,
 } from './tasks.js';
 import { AttemptUsageSchema } from './usage.js';
-import { VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
+import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
 
 /**
  * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
@@ -81,6 +82,8 @@ export const RegisterBodySchema = Type.Object({
   volumes: Type.Optional(DeclaredVolumes),
   /** The directories of deleted volumes that are still on its disk. Missing before 0.7.0. */
   volumeLeftovers: Type.Optional(Type.Array(VolumeLeftoverSchema, { maxItems: MAX_LEFTOVERS })),
+  /** The data of replaced volumes that it has set aside. Missing if there is none. */
+  setAsideCopies: Type.Optional(Type.Array(SetAsideCopySchema, { maxItems: MAX_SET_ASIDE_COPIES })),
   /** Whether its container engine enforces memory limits. Default: true. */
   limitsContainerMemory: Type.Optional(Type.Boolean()),
   usage: Type.Optional(NodeUsageSchema),

@@ -14,6 +14,7 @@ import {
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { withParents } from './directories.js';
+import { SetAsideCopies } from './set-aside.js';
 import {
   checkListing,
   readGeneration,
@@ -36,6 +37,10 @@ export interface VolumeStore {
   /** It is durable when this returns. */
   create(volume: DeclaredVolume): void;
   delete(volume: VolumeRef): void;
+  /** Afterwards the volume is not here any more, but its data is kept. */
+  setAside(volume: VolumeRef): void;
+  /** Deletes data that was set aside. Does nothing if that data is gone already. */
+  deleteCopy(copy: VolumeRef): void;
 }
 
 const NAME = new RegExp(VOLUME_NAME_PATTERN);
@@ -56,6 +61,7 @@ const FILES_AT_CLOSE = 200_000;
  * directory `data`. A rename makes one appear or disappear.
  */
 export class VolumeDirectory implements VolumeStore {
+  readonly copies: SetAsideCopies;
   readonly #path: string;
   readonly #logger: Logger;
   readonly #clock: Clock;
@@ -69,12 +75,14 @@ export class VolumeDirectory implements VolumeStore {
     logger: Logger,
     clock: Clock,
     removals: VolumeRemovals,
+    onMeasured: () => void,
     isShared = false,
   ) {
     this.#removals = removals;
     this.#clock = clock;
     this.#path = resolve(path);
     this.#logger = logger;
+    this.copies = new SetAsideCopies(this.#path, onMeasured);
     const mayBeInUse = (name: string): boolean =>
       isShared &&
       (fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0) >
@@ -136,8 +144,36 @@ export class VolumeDirectory implements VolumeStore {
   }
 
   delete(volume: VolumeRef): void {
+    this.#erase(join(this.#path, volume.name), volume);
+  }
+
+  setAside(volume: VolumeRef): void {
+    const directory = join(this.#path, volume.name);
+    // The leader gives up a new volume if its worker is slow, and nothing has run on such a volume.
+    if (readGeneration(directory) === 0 && fs.readdirSync(join(directory, 'data')).length === 0) {
+      this.delete(volume);
+      return;
+    }
+    this.endListing(volume.name);
+    const path = this.copies.add(directory, volume);
+    this.#logger.log(
+      'warn',
+      `volume ${volume.name} was replaced, so its old files are set aside in ${path}. They will stay there until you delete them: see quorate volumes`,
+    );
+  }
+
+  deleteCopy(copy: VolumeRef): void {
+    const path = this.copies.getPath(copy);
+    if (fs.existsSync(path)) this.#erase(path, copy);
+  }
+
+  #erase(directory: string, volume: VolumeRef): void {
     const temporary = join(this.#path, toLeftoverName(volume));
-    fs.renameSync(join(this.#path, volume.name), temporary);
+    fs.renameSync(directory, temporary);
+    this.#logger.log(
+      'info',
+      `the files in ${directory} are being erased, because they were deleted from the cluster`,
+    );
     syncDirectorySync(this.#path);
     this.#removals.begin(temporary);
   }

@@ -4,6 +4,7 @@ import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 import { createOwnDirectory } from '../../../system/root-directory.js';
 import { pause } from '../../client/retry.js';
 import { toLocalName } from '../../model/application.js';
+import type { SetAsideCopy } from '../../model/model.js';
 import {
   type DeclaredVolume,
   generationOf,
@@ -66,6 +67,7 @@ export interface VolumesOptions extends Pick<VolumeRemovalsOptions, 'removeAsEng
 export class Volumes {
   /** null if this worker keeps no volumes. */
   declared: readonly DeclaredVolume[] | null = null;
+  setAsideCopies: readonly SetAsideCopy[] = [];
   /** The mark of this worker's cluster, or null before its first registration. */
   originId: string | null = null;
   readonly generations = new Generations((volume, expected) => this.#mark(volume, expected));
@@ -108,7 +110,8 @@ export class Volumes {
       if (!isOwner) createOwnDirectory(source, 0o711);
       else if (!(await this.#lockDirectory(source))) throw new VolumesLockedError();
       this.#path = resolve(source);
-      this.#store = new VolumeDirectory(source, logger, clock, this.removals, isShared);
+      const onMeasured = () => this.#store && this.#scan(false);
+      this.#store = new VolumeDirectory(source, logger, clock, this.removals, onMeasured, isShared);
       if (isShared) this.#locks = new VolumeLocks(this.#path, onKilled);
       await this.#take(this.#list().lacking);
     } else this.#store = source;
@@ -240,9 +243,24 @@ export class Volumes {
     for (const { name } of this.#locks === null ? [] : changes.create)
       this.#share.keeps.set(name, true);
     let hasFailed = false;
-    for (const action of ['delete', 'create'] as const)
-      for (const volume of changes[action])
+    for (const copy of changes.deleteCopies ?? [])
+      try {
+        store.deleteCopy(copy);
+      } catch (error) {
+        const { message } = error as Error;
+        this.#options.logger.log(
+          'error',
+          `cannot delete a copy of volume ${copy.name}: ${message}`,
+        );
+      }
+    for (const action of ['delete', 'setAside', 'create'] as const)
+      for (const volume of changes[action] ?? [])
         try {
+          // A node that returns may still be stopping its old instance, which must not lose its files.
+          if (action === 'setAside' && this.generations.hasWriter(volume.name)) {
+            hasFailed = true;
+            continue;
+          }
           if ((this.#findOwn(volume) === null) === (action === 'create'))
             store[action](this.#withCluster(volume));
           if (store.read(volume.name) === null) void this.#locks?.release(volume.name);
@@ -285,11 +303,14 @@ export class Volumes {
 
   #scan(registersNext: boolean, registers = false): void {
     const { clock, logger, onChange } = this.#options;
-    const before = this.declared;
+    const describe = (): string => JSON.stringify([this.declared, this.setAsideCopies]);
+    const before = describe();
     this.removals.review();
     try {
       const { declared, lacking } = this.#list();
       this.declared = declared;
+      if (this.#store instanceof VolumeDirectory)
+        this.setAsideCopies = this.#share.isOwner ? this.#store.copies.list() : [];
       if (lacking.length > 0)
         void this.#take(lacking).then(
           (hasTaken) => hasTaken && this.#store && this.#scan(registersNext),
@@ -299,7 +320,7 @@ export class Volumes {
     }
     this.#timer?.cancel();
     this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
-    if (!registers && JSON.stringify(before) === JSON.stringify(this.declared)) return;
+    if (!registers && before === describe()) return;
     this.generations.forget();
     onChange();
   }

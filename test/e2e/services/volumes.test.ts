@@ -166,6 +166,44 @@ t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) =
   await t.rejects(client.services.waitFor('db', LIMIT), /beforeRollout failed/);
 });
 
+t.test('a node that returns sets replaced data aside', { timeout: 0 }, async (t) => {
+  const { cluster, client, at, start, stop } = await startCluster(t);
+  await start('w1');
+  for (const name of ['db', 'junk'])
+    await cluster.cli(
+      'run',
+      '--volume',
+      name,
+      '--',
+      'sh',
+      '-c',
+      `seq 9999 > $QUORATE_VOLUME_${name.toUpperCase()}/rows`,
+    );
+  await stop('w1', 'SIGINT');
+  t.match(await cluster.cli('volumes', 'delete', 'db', 'junk'), {
+    stdout: /WILL BE ERASED when that node returns/,
+  });
+  await start('w2');
+  await client.volumes.create('db', 'w2');
+  await start('w1');
+  await waitFor(
+    'a measured copy',
+    async () => (await client.volumes.listSetAside())[0]?.bytes != null,
+  );
+  const [copy, ...others] = await client.volumes.listSetAside();
+  t.match([copy, others], [{ name: 'db', nodeId: 'w1' }, []]);
+  t.match(fs.readFileSync(`${copy?.path}/data/rows`, 'utf8'), /9999\n$/);
+  t.notOk(fs.existsSync(at('w1', 'junk')), 'a volume that nothing has replaced is erased');
+  t.match(await cluster.cli('volumes'), { stdout: /db@\S+ +w1 +\d+ KiB/ });
+
+  t.match(await cluster.cli('volumes', 'delete', `db@${copy?.id}`), { code: 0 });
+  await waitFor(
+    'the copy to be removed',
+    () => fs.readdirSync(at('w1', '.set-aside')).length === 0,
+  );
+  t.match(await client.volumes.list(), [{ name: 'db', nodeId: 'w2' }], 'the volume itself stays');
+});
+
 t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
   // A stopping worker would else wait for a replacement, which no other node can run.
   const args = ['--drain-timeout', '0s'];

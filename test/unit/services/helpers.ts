@@ -221,7 +221,8 @@ export class ServiceCluster {
     let changed = disk;
     for (const line of reader.lines.splice(0)) {
       if (line.type === 'set' && line.volumes && worker.id !== this.brokenNodeId) {
-        const { create, delete: deleted } = line.volumes;
+        const { create, setAside = [] } = line.volumes;
+        const deleted = [...line.volumes.delete, ...setAside];
         const isKept = (each: VolumeRef) => !deleted.some((other) => isSameVolume(each, other));
         changed = [...disk.filter(isKept), ...create];
       }

@@ -3,6 +3,7 @@ import {
   findCopyDefect,
   findVolumeProblem,
   isHome,
+  listSetAsideCopies,
   listVolumeUsers,
 } from '../../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -10,7 +11,7 @@ import { toWallTime } from '../../../model/dates.js';
 import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
 import { inScope } from '../../../model/scope.js';
 import { toLeftoverName, type Volume } from '../../../model/volume.js';
-import { fieldError } from '../../../protocol/errors.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
 import { sleep } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
@@ -18,8 +19,8 @@ import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { volumeNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
-import { proposeOrThrow } from './outcomes.js';
-import { untilConsistent } from './reads.js';
+import { COMMAND_BYTES, getActor, proposeOrThrow } from './outcomes.js';
+import { requireLeadership, untilConsistent } from './reads.js';
 
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */
 const COPY_WAIT_MS = 3000;
@@ -58,10 +59,12 @@ function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
   };
 }
 
+type Deleted = Pick<Volume, 'name' | 'id' | 'nodeId'>;
+
 /** What is known of the files of a deleted volume, and whether to wait for more. */
 function describeDeletion(
   { state, leadership }: Replica,
-  volume: Volume,
+  volume: Deleted,
 ): VolumeDeletion & { readonly isFinal: boolean } {
   const { nodeId } = volume;
   const pending = (detail: string, isFinal: boolean) => ({
@@ -77,7 +80,10 @@ function describeDeletion(
   if (state.volumes.get(volume) !== undefined)
     return leadership.watches.get(nodeId) === undefined &&
       state.nodes.get(nodeId)?.state !== 'ready'
-      ? pending(`its files stay on node ${nodeId} until the worker there is connected again`, true)
+      ? pending(
+          `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead`,
+          true,
+        )
       : pending(
           `its files are still on node ${nodeId}, whose worker has not removed them yet`,
           false,
@@ -108,6 +114,47 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
     return { ...toVolumeView(state, volume), usedBy: listVolumeUsers(state, name, caller?.queues) };
   };
 
+  const waitForRemoval = async (volume: Deleted, untilMs: number): Promise<VolumeDeletion> => {
+    for (; ; await sleep(clock, REMOVAL_POLL_MS)) {
+      const { isFinal, ...deletion } = describeDeletion(replica, volume);
+      if (isFinal || clock.nowMs() >= untilMs) return deletion;
+    }
+  };
+
+  /** The request is not stored, so that no copy is deleted long after somebody has asked for that. */
+  const deleteCopy = async (name: string, id: string, caller: Caller | null) => {
+    await replica.read();
+    const find = () =>
+      listSetAsideCopies(replica.state, caller?.queues).find(
+        (each) => each.name === name && each.id === id,
+      );
+    const copy = find();
+    if (copy === undefined) throw volumeNotFound(`${name}@${id}`);
+    const { nodeId, path } = copy;
+    const { watches } = requireLeadership(replica);
+    if (watches.get(nodeId) === undefined)
+      throw new QuorateError(
+        'volumeConflict',
+        `the copy is on node ${nodeId}, whose worker is not connected: try again when that node is back`,
+      );
+    // The log would refuse a note from a team's token, whose scope `find` has already checked.
+    const note = { type: 'note', action: 'deleteVolume', kind: 'volume', id: name } as const;
+    await replica.propose([{ ...note, actor: getActor(caller) }], COMMAND_BYTES);
+    const { revision } = replica.state;
+    const untilMs = clock.nowMs() + REMOVAL_WAIT_MS;
+    for (; find() !== undefined; await sleep(clock, COPY_POLL_MS)) {
+      if (clock.nowMs() >= untilMs)
+        return {
+          data: 'pending',
+          detail: `node ${nodeId} has not confirmed that ${path} is removed`,
+          revision,
+        } as const;
+      watches.get(nodeId)?.copiesToDelete.push({ name, id });
+      watches.requestVolumeScan(nodeId);
+    }
+    return { ...(await waitForRemoval(copy, untilMs)), revision };
+  };
+
   return implement({
     listVolumes: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
@@ -116,7 +163,8 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
         .filter(({ name }) => inScope(caller?.queues, name))
         .sort((a, b) => (a.name < b.name ? -1 : 1))
         .map((volume) => toVolumeView(state, volume));
-      return { volumes, revision: state.revision };
+      const setAside = listSetAsideCopies(state, caller?.queues);
+      return { volumes, ...(setAside.length > 0 && { setAside }), revision: state.revision };
     },
 
     getVolume: async ({ params, query }, { caller = null }) => {
@@ -144,15 +192,15 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
       return getView(id, caller);
     },
 
+    deleteVolumeCopy: ({ params, query }, { caller = null }) =>
+      deleteCopy(params.id, query.copy, caller),
+
     deleteVolume: async ({ params: { id } }, { caller }) => {
       const before = replica.state.volumes.byName.get(id);
       const { revision } = await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller);
       if (before === undefined)
         return { data: 'pending', detail: 'its worker has not confirmed that yet', revision };
-      for (const untilMs = clock.nowMs() + REMOVAL_WAIT_MS; ; await sleep(clock, REMOVAL_POLL_MS)) {
-        const { isFinal, ...deletion } = describeDeletion(replica, before);
-        if (isFinal || clock.nowMs() >= untilMs) return { ...deletion, revision };
-      }
+      return { ...(await waitForRemoval(before, clock.nowMs() + REMOVAL_WAIT_MS)), revision };
     },
   });
 }

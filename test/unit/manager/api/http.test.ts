@@ -107,7 +107,9 @@ t.test(
                 ? { task: 't', epoch: 1 }
                 : name === 'readHistory'
                   ? { task: 't', epoch: 1, from: 0 }
-                  : {},
+                  : name === 'deleteVolumeCopy'
+                    ? { copy: '1' }
+                    : {},
         body: input.body[name] ?? null,
       };
       const result = await call.call(base, name, provided as never, {

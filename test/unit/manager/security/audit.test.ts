@@ -8,6 +8,7 @@ import type { Caller } from '../../../../src/manager/api/access/roles.js';
 import { createCa } from '../../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
 import { EVENT_TYPES } from '../../../../src/model/event-types.js';
+import { nodeId, session as toSession } from '../../../../src/model/ids.js';
 import type { JsonRoute, routes } from '../../../../src/protocol/routes.js';
 import { systemRandom } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';
@@ -121,6 +122,10 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     input: { ...named('found'), body: { nodeId: 'n2' } },
     told: 'moveVolume volume.changed found',
   },
+  deleteVolumeCopy: {
+    input: { ...named('old'), query: { copy: '1' } },
+    told: 'deleteVolume volume.changed old',
+  },
   deleteVolume: { input: named('found'), told: 'deleteVolume volume.deleting found' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
@@ -185,8 +190,10 @@ t.test('each route that changes something is recorded with its caller', async (t
   await sim.wait(sim.register(leader, 'n1'));
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const volumes = [{ name: 'found', id: '1' }];
-  const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes };
-  await sim.wait(sim.call(leader, 'registerNode', { body }));
+  const setAsideCopies = [{ name: 'old', id: '1', path: '/old', bytes: 1, setAsideAt: 1 }];
+  const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes, setAsideCopies };
+  const n2 = await sim.wait(sim.call(leader, 'registerNode', { body }));
+  leader.replica.leadership?.watch(nodeId('n2'), toSession(n2.session));
   await sim.wait(
     leader.replica.propose(
       [

@@ -196,6 +196,11 @@ t.test("no route shows or changes another team's work", async (t) => {
     pause: { queue: id },
     resume: { queue: `${id}-paused` },
   });
+  const QUERIES: Partial<Record<RouteName, object>> = {
+    listAuditEvents: { limit: 1000 },
+    pollWaits: { wait: 0 },
+    deleteVolumeCopy: { copy: '1' },
+  };
   const viaLogin = { apiAddress: managers[1]?.apiAddress as string, authorization: login };
   for (const { apiAddress, ...credentials } of [
     ...managers.map(({ apiAddress }) => ({ apiAddress })),
@@ -209,8 +214,7 @@ t.test("no route shows or changes another team's work", async (t) => {
       const { method, path, scoped } = routes[name];
       const call = async (id: string): Promise<string> => {
         const body = method === 'GET' || method === 'DELETE' ? null : (bodies(id)[name] ?? {});
-        const query =
-          name === 'listAuditEvents' ? { limit: 1000 } : name === 'pollWaits' ? { wait: 0 } : {};
+        const query = QUERIES[name] ?? {};
         const result = await transport.call(
           apiAddress,
           name as JsonRoute,

@@ -120,12 +120,12 @@ groups:
           runbook_url: docs/operations/runbook.md#quoratestatemismatch
       - alert: QuorateBackupOverdue
         expr: >-
-          time() - max by (cluster) (quorate_backup_last_success_timestamp_seconds) > 3 * max by (cluster) (quorate_backup_interval_seconds)
-          and max by (cluster) (quorate_backup_interval_seconds) > 0
+          time() - max by (cluster, destination) (quorate_backup_last_success_timestamp_seconds) > 3 * max by (cluster, destination) (quorate_backup_interval_seconds)
+          and max by (cluster, destination) (quorate_backup_interval_seconds) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} is set up to make backups, but {{ if gt $value 1e9 }}no backup has succeeded{{ else }}the newest backup is {{ humanizeDuration $value }} old{{ end }}'
+          summary: 'Cluster {{ $labels.cluster }} is set up to make backups{{ if $labels.destination }} to a store{{ end }}, but {{ if gt $value 1e9 }}no backup has succeeded{{ else }}the newest backup is {{ humanizeDuration $value }} old{{ end }}'
           runbook_url: docs/operations/runbook.md#quoratebackupoverdue
       - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6

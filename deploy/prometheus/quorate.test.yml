@@ -118,6 +118,19 @@ tests:
         eval_time: 62m
         exp_samples: []
 
+  - name: no backup reaches the store, although the backups to a directory go on
+    interval: 1m
+    input_series:
+      - *healthy
+      - { series: 'quorate_backup_interval_seconds{cluster="c", component="manager", name="m1"}', values: '3600x60' }
+      - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m1"}', values: '0+60x60' }
+      - { series: 'quorate_backup_interval_seconds{cluster="c", component="manager", name="m1", destination="store"}', values: '600x60' }
+      - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m1", destination="store"}', values: '0x60' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 55m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateBackupOverdue", alertstate="firing", severity="warning", cluster="c", destination="store"}', value: 1 }]
+
   - name: a damaged disk is not repaired
     interval: 30s
     input_series:

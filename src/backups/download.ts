@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { StoredBackup } from '../model/backup.js';
+import type { BackupName, StoredBackup } from '../model/backup.js';
 import { AgeError, decrypt } from './age.js';
 import { backupDamaged } from './errors.js';
 import { findKey, toAgeIdentity } from './keys.js';
@@ -9,7 +9,7 @@ import type { ObjectStore } from './object-store.js';
 /** Yields the data of a backup as it is stored. */
 export async function* readEncrypted(
   store: ObjectStore,
-  backup: StoredBackup,
+  backup: BackupName,
 ): AsyncIterable<Uint8Array> {
   const body = await store.get(toKey(backup, 'age'));
   if (body === null) throw backupDamaged(backup, 'its data is missing');

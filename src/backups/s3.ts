@@ -26,6 +26,8 @@ import { type Action, explainStoreError } from './s3-errors.js';
 const CONNECT_TIMEOUT_MS = 10_000;
 /** A request fails when its connection has carried nothing for this long. */
 const IDLE_TIMEOUT_MS = 60_000;
+/** A request also fails if it trickles for this long without a response. */
+const RESPONSE_TIMEOUT_MS = 600_000;
 
 /** A bucket of AWS S3, or of a store with the same API. */
 export class S3Store implements ObjectStore {
@@ -62,7 +64,12 @@ export class S3Store implements ObjectStore {
       responseChecksumValidation: 'WHEN_REQUIRED',
       expectContinueHeader: false,
       maxAttempts: options.maxAttempts ?? 3,
-      requestHandler: { connectionTimeout: CONNECT_TIMEOUT_MS, socketTimeout: IDLE_TIMEOUT_MS },
+      requestHandler: {
+        connectionTimeout: CONNECT_TIMEOUT_MS,
+        socketTimeout: IDLE_TIMEOUT_MS,
+        requestTimeout: RESPONSE_TIMEOUT_MS,
+        throwOnRequestTimeout: true,
+      },
     });
   }
 

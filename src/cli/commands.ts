@@ -256,7 +256,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
   'Protect the data:': [
     {
       name: 'backup',
-      summary: 'write the state of the cluster into one file',
+      summary: 'back up the cluster, to a file or to an S3 store',
       load: () => import('./commands/backup.js'),
     },
     {

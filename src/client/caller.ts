@@ -109,9 +109,10 @@ export class Caller {
   async *pages<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
+    limits?: RetryLimits,
   ): AsyncIterable<ResponseOf<Name>> {
     for (let next = input; ; ) {
-      const page = await this.request(name, next);
+      const page = await this.request(name, next, limits);
       yield page;
       const { cursor = null } = page as { readonly cursor?: string | null };
       if (cursor === null) return;
@@ -122,6 +123,7 @@ export class Caller {
   /** If an earlier attempt had no response, "not found" means that it succeeded. */
   async remove(
     route:
+      | 'deleteBackup'
       | 'deleteTask'
       | 'removeNode'
       | 'removeSchedule'
@@ -130,8 +132,9 @@ export class Caller {
       | 'removeSecret',
     id: string,
     notFoundCode: ErrorCode,
+    limits?: RetryLimits,
   ): Promise<void> {
-    const result = await this.execute(route, { params: { id } });
+    const result = await this.execute(route, { params: { id } }, limits);
     if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
     throw fromProblem(result.problem);
   }

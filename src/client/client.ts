@@ -28,6 +28,7 @@ import { createList, type List } from './list.js';
 import { type LogChunk, type LogOptions, readLog } from './logs.js';
 import { toQuery } from './request.js';
 import { ApplicationsApi } from './resources/applications.js';
+import { BackupsApi } from './resources/backups.js';
 import { CaApi } from './resources/ca.js';
 import { ClusterApi } from './resources/cluster.js';
 import { ManagersApi } from './resources/managers.js';
@@ -88,6 +89,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly volumes: VolumesApi;
   /** The secrets that the cluster keeps for applications. */
   readonly secrets: SecretsApi;
+  /** The store for backups, and the backups in it. */
+  readonly backups: BackupsApi;
   /** The workers that have joined the cluster. */
   readonly nodes: NodesApi;
   /** The members of the Raft cluster. */
@@ -117,6 +120,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.services = new ServicesApi(caller);
     this.applications = new ApplicationsApi(caller);
     this.volumes = new VolumesApi(caller);
+    this.backups = new BackupsApi(caller);
     this.secrets = new SecretsApi(caller);
     this.nodes = new NodesApi(caller, this);
     this.managers = new ManagersApi(caller);

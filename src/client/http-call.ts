@@ -23,11 +23,12 @@ export function download(
   name: 'getBackup',
   silenceMs: number,
   options: HttpTransportOptions = {},
+  query: { readonly id?: string } = {},
 ): Promise<Download> {
   return createTransport(options).download(
     address,
     name,
-    { params: {}, query: {}, body: null },
+    { params: {}, query, body: null },
     silenceMs,
   );
 }

@@ -1,9 +1,15 @@
 export type { Alert, AlertCode } from '../model/alert.js';
+export type { Retention, StoreCredentials, StoredBackup } from '../model/backup.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
 export type { EventAction, EventKind, EventType } from '../model/event-types.js';
 export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors.js';
 export type { EventView } from '../protocol/events.js';
 export { InvalidInputError } from '../protocol/handlers.js';
+export type {
+  BackupStoreResponse,
+  BackupStoreView,
+  SetBackupStoreResult,
+} from '../protocol/schemas/backups.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type { AuditEvent } from '../protocol/schemas/events.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';
@@ -68,6 +74,7 @@ export {
   type TaskOptions,
 } from './quorate-client.js';
 export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
+export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';
 export type { CaApi } from './resources/ca.js';
 export type { ClusterApi } from './resources/cluster.js';
 export type { ManagersApi } from './resources/managers.js';

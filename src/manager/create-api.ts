@@ -1,4 +1,5 @@
 /** The second stage of a manager's start: the API around a running replica, without any port. */
+
 import { createHttpTransport } from '../client/http-call.js';
 import type { MetricsPage } from '../metrics/page.js';
 import { readLastWriteAlert } from './alerts/last-write.js';
@@ -14,6 +15,7 @@ import { WorkerGateway } from './api/workers/gateway.js';
 import { createGatewaySource } from './api/workers/relay.js';
 import { WorkerRequests } from './api/workers/requests.js';
 import { type BackupSchedule, scheduleBackups } from './backup/schedule.js';
+import { StoreBackups } from './backup/store-backups.js';
 import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { syncCas } from './bootstrap/keyring.js';
@@ -53,6 +55,8 @@ export function createApi(
       ? null
       : scheduleBackups({ replica, clock, version, logger }, config.backups);
   lifecycle.onStop(() => backups?.stop());
+  const storeBackups = new StoreBackups({ replica, clock, version, logger, random });
+  lifecycle.onStop(() => storeBackups.stop());
   const workerRequests = new WorkerRequests(clock);
   const handlers = createHandlers({
     replica,
@@ -66,6 +70,7 @@ export function createApi(
     retire,
     ring: keyring,
     backups,
+    storeBackups,
     ...reportLastWrite(context, replica),
   });
   if (keyring !== null) {
@@ -86,7 +91,7 @@ export function createApi(
   const replies = new Replies(logger, clock, work, config.limits.maxBodyBytes);
   const shared = { handlers, work, authorizer, bodies, replies, clock };
   const servers: HttpStats[] = [];
-  const metrics = loadMetricsOnDemand(context, parts, { replies, backups, servers });
+  const metrics = loadMetricsOnDemand(context, parts, { replies, backups, storeBackups, servers });
   return { shared, local: new LocalServer(shared), gateway, consoleKey, servers, metrics };
 }
 
@@ -167,9 +172,14 @@ function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Rep
 function loadMetricsOnDemand(
   { version, clock }: ManagerContext,
   { replica, transport, writeSeconds, disk }: ReplicaParts,
-  sources: { replies: Replies; backups: BackupSchedule | null; servers: readonly HttpStats[] },
+  sources: {
+    replies: Replies;
+    backups: BackupSchedule | null;
+    storeBackups: StoreBackups;
+    servers: readonly HttpStats[];
+  },
 ): Api['metrics'] {
-  const { replies, backups, servers } = sources;
+  const { replies, backups, storeBackups, servers } = sources;
   let page: MetricsPage | null = null;
   return async () => {
     const { createMetrics } = await import('./metrics/create-metrics.js');
@@ -179,6 +189,7 @@ function loadMetricsOnDemand(
       replica,
       transport,
       backups,
+      storeBackups,
       http: () => (servers.length === 0 ? null : servers.reduce(addStats)),
       writeSeconds,
       disk,

@@ -1,5 +1,5 @@
 /* Backups in an S3-compatible store (docs/decisions/backups.md). The code that talks to the store is in src/backups. */
-import type { WallTime } from './time.js';
+import type { ClusterTime, WallTime } from './time.js';
 
 /** `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store accepts. */
 export const STORE_URL_PATTERN =
@@ -18,7 +18,9 @@ export interface StoreAddress {
 
 /** A permanent access key of the store. */
 export interface StoreCredentials {
+  /** What the variable `AWS_ACCESS_KEY_ID` usually holds. */
   readonly accessKeyId: string;
+  /** What the variable `AWS_SECRET_ACCESS_KEY` usually holds. */
   readonly secretAccessKey: string;
 }
 
@@ -47,6 +49,7 @@ export interface BackupSource {
 export interface BackupName {
   /** Unique in the store, such as `20270115T093000Z-4711-k3x9ab`. */
   readonly id: string;
+  /** The cluster, the timeline and, if it is not a backup of the state, the volume. */
   readonly source: BackupSource;
   /** Milliseconds since 1970, in whole seconds. */
   readonly createdAt: WallTime;
@@ -94,3 +97,33 @@ export function parseStoreUrl(to: string): { readonly bucket: string; readonly p
 /** The address for messages, such as `s3://backups/production at https://s3.example`. */
 export const formatStore = ({ to, endpoint }: Pick<StoreAddress, 'to' | 'endpoint'>): string =>
   endpoint === null ? to : `${to} at ${endpoint}`;
+
+/** What an admin has set. */
+export interface StoreSettings extends StoreAddress {
+  readonly everyMs: number;
+  readonly keep: Retention;
+  /** No response contains these. Null after a restore without the recovery key. */
+  readonly credentials: StoreCredentials | null;
+  /** True if this cluster is an independent copy of a cluster whose backups are in this store. */
+  readonly isReadOnly: boolean;
+}
+
+/** The store of a cluster, as the replicated state holds it. */
+export interface BackupStore extends StoreSettings {
+  /** The last backup of the state that has reached this store. */
+  readonly last: StoredBackup | null;
+  /** When `last` was begun or, without a backup, since when a backup has been due. */
+  readonly sinceAt: ClusterTime;
+}
+
+export const isSamePlace = (
+  a: Pick<StoreAddress, 'to' | 'endpoint'>,
+  b: typeof a | undefined,
+): boolean => a.to === b?.to && a.endpoint === b.endpoint;
+
+/**
+ * The age from which the last backup of a source counts as overdue. That is three intervals, but a
+ * daily backup is overdue when it is an hour late, and no backup before it is 30 seconds late.
+ */
+export const getOverdueMs = (everyMs: number): number =>
+  everyMs + Math.max(30_000, Math.min(2 * everyMs, 3_600_000));

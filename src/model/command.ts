@@ -1,6 +1,7 @@
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
+import type { StoreAddress, StoredBackup, StoreSettings } from './backup.js';
 import type { ManagersUse } from './cluster-managers.js';
 import type { HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
@@ -262,6 +263,24 @@ type CommandBody =
   | { readonly type: 'pruneCa' }
   /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
+  /**
+   * Sets the store for backups, or removes it if `settings` is null. `publicKey` is the public half
+   * of the recovery key that the caller has shown. A cluster without a recovery key adopts that key.
+   */
+  | {
+      readonly type: 'setBackupStore';
+      readonly settings: StoreSettings | null;
+      readonly publicKey: string | null;
+    }
+  /** Records that the store has a new backup of the state. */
+  | {
+      readonly type: 'recordBackup';
+      readonly place: Pick<StoreAddress, 'to' | 'endpoint'>;
+      readonly backup: StoredBackup;
+      readonly startedAt: ClusterTime;
+    }
+  /** Records that a caller has deleted a backup from the store. */
+  | { readonly type: 'deleteBackup'; readonly id: string }
   /**
    * Adds an event for a change that happened outside this state, such as a change of the managers.
    */

@@ -23,6 +23,8 @@ const STATES = {
   certificate: ['issued'],
   ca: ['changed'],
   recoveryKey: ['changed'],
+  backupStore: ['changed'],
+  backup: ['changed'],
   timeline: ['changed'],
   version: ['changed'],
   settings: ['changed'],
@@ -63,7 +65,13 @@ export const OTHER_ACTIONS = [
 export type EventAction =
   | Exclude<
       Command['type'],
-      'note' | 'applyManifest' | 'setClock' | 'planVersion' | 'expireOldLeases' | 'tick'
+      | 'note'
+      | 'applyManifest'
+      | 'setClock'
+      | 'planVersion'
+      | 'expireOldLeases'
+      | 'recordBackup'
+      | 'tick'
     >
   | ManagerAction
   | (typeof OTHER_ACTIONS)[number];

@@ -58,6 +58,8 @@ export const RULES = {
   agentsOwnTheirNodes: { since: 4 },
   /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
   applicationSecrets: { since: 3 },
+  /** The commands for the store of backups exist, and a copy remembers its latest origin. */
+  backupStore: { since: 5 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
   batchCountsPacks: { since: 3 },
   /** A failed attempt stores the details of its error. */

@@ -6,6 +6,7 @@ import { MAX_BULK_IDS } from './routes/tasks.js';
 import { type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
+import * as backups from './schemas/backups.js';
 import * as cluster from './schemas/cluster.js';
 import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
 import * as events from './schemas/events.js';
@@ -489,7 +490,29 @@ const ROWS = {
     response: overview.FailuresResponseSchema,
   },
   listTargets: { response: TargetsResponseSchema },
-  getBackup: { response: null },
+  getBackup: { query: Query({ id: Id }), response: null },
+  getBackupStore: { response: backups.BackupStoreResponseSchema },
+  setBackupStore: {
+    body: backups.SetBackupStoreBodySchema,
+    response: backups.SetBackupStoreResultSchema,
+  },
+  removeBackupStore: { response: backups.BackupStoreResponseSchema },
+  probeBackupStore: {
+    body: backups.ProbeStoreBodySchema,
+    response: backups.ProbeStoreResultSchema,
+  },
+  createBackup: {
+    query: Query({
+      revision: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+      wait: Duration('wait', 'How long to wait for the backup'),
+    }),
+    response: backups.CreateBackupResultSchema,
+  },
+  listBackups: {
+    query: Query({ id: Id, limit: Limit, cursor: Cursor }),
+    response: backups.BackupsResponseSchema,
+  },
+  deleteBackup: { response: RevisionSchema },
   setRecoveryKey: { body: access.RecoveryKeyBodySchema, response: RevisionSchema },
   listAuditEvents: {
     query: Query({

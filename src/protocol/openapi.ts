@@ -5,6 +5,7 @@ import type { Route } from './routes/route.js';
 import { RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
+import * as backups from './schemas/backups.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
 import * as event from './schemas/events.js';
@@ -31,6 +32,7 @@ const EXPORTS = {
   ...overview,
   ...usage,
   ...alerts,
+  ...backups,
   ...queue,
   ...schedule,
   ...secrets,
@@ -168,7 +170,7 @@ function toOperation(name: RouteName, components: Components) {
         },
       }),
       ...(line && { 'application/x-ndjson': { schema: components.convert(line) } }),
-      ...(name === 'getBackup' && { 'application/gzip': {} }),
+      ...(name === 'getBackup' && { 'application/gzip': {}, 'application/octet-stream': {} }),
     };
   };
   const parameters = (schema: TSchema, location: string) => {

@@ -1,5 +1,6 @@
 import { allows, type Rights } from '../model/permissions.js';
 import { accessRoutes } from './routes/access.js';
+import { backupRoutes } from './routes/backups.js';
 import { clusterRoutes } from './routes/cluster.js';
 import { eventRoutes } from './routes/events.js';
 import { nodeRoutes } from './routes/nodes.js';
@@ -29,6 +30,7 @@ export const RESOURCES = {
     description: 'Nodes, and the protocol of their workers (docs/reference/worker-protocol.md)',
   },
   cluster: { routes: clusterRoutes, description: 'Managers, settings and backups' },
+  backups: { routes: backupRoutes, description: 'Backups in an S3-compatible store' },
   access: { routes: accessRoutes, description: 'Tokens and certificates' },
   events: { routes: eventRoutes, description: 'What happened, and who did it' },
 };
@@ -44,6 +46,7 @@ export const routes = {
   ...volumeRoutes,
   ...nodeRoutes,
   ...clusterRoutes,
+  ...backupRoutes,
   ...accessRoutes,
   ...eventRoutes,
 } as const;

@@ -209,7 +209,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storeNotSet: [
     'api',
     'The cluster has no store for backups, or a restore without the recovery key has left the store without credentials',
-    'Set the store with `quorate backup store set`, as [backup.md](../operations/backup.md) describes',
+    'Set the store with `quorate backup store set`, as [backup-store.md](../operations/backup-store.md) describes',
   ],
   storeUnreachable: [
     'api',

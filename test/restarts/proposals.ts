@@ -3,6 +3,7 @@ import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf } from '../../src/model/command.js';
 import { epoch, nodeId, taskId } from '../../src/model/ids.js';
 import { hasRule } from '../../src/model/versions.js';
+import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
 import { submit } from '../unit/cluster/helpers.js';
 import type { Draw } from './calls.js';
@@ -81,6 +82,20 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   }),
   pruneCa: () => ({}),
   setRecoveryKey: (_, { newId }) => ({ publicKey: newId() }),
+  setBackupStore: (state, { one }) =>
+    hasRule(state, 'backupStore')
+      ? { settings: one(STORE, STORE, null), publicKey: one(null, 'key') }
+      : null,
+  recordBackup(state, { one }) {
+    if (!hasRule(state, 'backupStore')) return null;
+    return {
+      prelude: [{ type: 'setBackupStore', settings: STORE, publicKey: null }],
+      place: { to: STORE.to, endpoint: null },
+      backup: toStoredBackup(one('b1', 'b2')),
+      startedAt: state.nowMs,
+    };
+  },
+  deleteBackup: (state) => (hasRule(state, 'backupStore') ? { id: 'b1' } : null),
   note: (_, { one }) =>
     one(true, false)
       ? { action: 'removeManager', kind: 'manager', id: 'm2' }

@@ -1,30 +1,24 @@
-import { existsSync } from 'node:fs';
 import { Command } from 'commander';
-import { download } from '../../client/http-call.js';
-import { retryThroughProxy } from '../../client/retry.js';
+import { toAgeIdentity, toPublicKey, toRecipient } from '../../backups/keys.js';
 import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
-import { fromProblem, QuorateError } from '../../protocol/errors.js';
-import { systemClock } from '../../shared/clock.js';
-import { systemRandom } from '../../shared/random.js';
-import { UsageError } from '../../terminal/exit.js';
-import { formatTime, pluralize, printResult, printStderr } from '../../terminal/output.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { formatTime, pluralize, print, printResult, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { createTokenFile } from '../../terminal/token-file.js';
-import {
-  type ClusterFlags,
-  createClusterCommand,
-  jsonOption,
-  openTunnel,
-  replaceStoppedDefault,
-  resolveTarget,
-  withClient,
-} from '../lib/command.js';
+import { downloadBackup, formatSize, requireNewFile, withProgress } from '../lib/backup-files.js';
+import { type ClusterFlags, createClusterCommand, jsonOption, withClient } from '../lib/command.js';
 import { rethrowReadError } from '../lib/file-error.js';
-import { parseDurationFlag } from '../lib/parse.js';
-import { ProgressBar } from '../lib/progress.js';
-import { recoveryKeyOption } from '../lib/recovery-key.js';
+import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../lib/recovery-key.js';
+import { storeCommand } from './backup-store.js';
+import {
+  deleteCommand,
+  downloadCommand,
+  listCommand,
+  nowCommand,
+  verifyCommand,
+} from './stored-backups.js';
 
 interface Flags extends ClusterFlags {
   readonly force?: boolean;
@@ -32,7 +26,10 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  createClusterCommand('backup', 'The cluster keeps working while the backup is written.')
+  createClusterCommand(
+    'backup',
+    'The cluster keeps working while the backup is written. For automatic backups that leave the machines, see quorate backup store.',
+  )
     .argument(
       '<file>',
       'the file to write. The backup appears under this name only when it is complete',
@@ -43,10 +40,7 @@ export const command = (): Command =>
       'make the backup from the data directory of a stopped manager, instead of from the running cluster',
     )
     .action(async (file: string, flags: Flags) => {
-      if (flags.force !== true && existsSync(file))
-        throw new UsageError(
-          `${file} exists already: choose another name, or overwrite it with --force`,
-        );
+      requireNewFile(file, flags);
       const bytes = await withProgress('backup', async (onBytes) =>
         flags.dataDir === undefined
           ? saveBackup(file, await downloadBackup(flags), onBytes)
@@ -59,7 +53,14 @@ export const command = (): Command =>
       if (header.secrets === null) printStderr(NO_SECRETS);
     })
     .addCommand(inspect())
-    .addCommand(newKey());
+    .addCommand(storeCommand())
+    .addCommand(nowCommand())
+    .addCommand(listCommand())
+    .addCommand(verifyCommand())
+    .addCommand(downloadCommand())
+    .addCommand(deleteCommand())
+    .addCommand(newKey())
+    .addCommand(ageIdentity());
 
 const inspect = (): Command =>
   new Command('inspect')
@@ -103,6 +104,20 @@ const newKey = (): Command =>
       const stored = `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`;
       if (file === null) printResult(flags, { revision, recoveryKey: text }, text);
       else printResult(flags, { revision }, stored);
+      printStderr(
+        'backups that were made before now still need the earlier key, so keep that key too',
+      );
+    });
+
+const ageIdentity = (): Command =>
+  new Command('age-identity')
+    .description(
+      'Print a recovery key as an identity for the age command, which can then decrypt the backups in a store.',
+    )
+    .addOption(recoveryKeysOption('the file with the recovery key').makeOptionMandatory())
+    .action(({ recoveryKeyFile }: { readonly recoveryKeyFile: readonly string[] }) => {
+      for (const key of readRecoveryKeys(recoveryKeyFile))
+        print(`# public key: ${toRecipient(toPublicKey(key))}\n${toAgeIdentity(key)}`);
     });
 
 const NO_KEY =
@@ -122,51 +137,6 @@ async function backUpDirectory(
   for (const warning of warnings) printStderr(sanitize(warning));
   return bytes;
 }
-
-/** Tries one manager after the other, because some can be down. */
-async function downloadBackup(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
-  const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
-  let rejection: QuorateError | null = null;
-  await replaceStoppedDefault(flags);
-  const target = resolveTarget(flags);
-  const { managers, credentials } = target;
-  await openTunnel(target, idleTimeoutMs);
-  for (const address of managers) {
-    const response = await retryThroughProxy(
-      { clock: systemClock, random: systemRandom },
-      idleTimeoutMs,
-      () => download(address, 'getBackup', idleTimeoutMs, credentials),
-    );
-    if (response.kind === 'ok') return response.bytes;
-    if (response.kind === 'rejected') rejection = fromProblem(response.problem);
-    else
-      rejection ??= new QuorateError(
-        response.permanent?.code ?? 'noLeader',
-        `the manager at ${address} could not be reached: ${response.reason}`,
-      );
-  }
-  throw rejection ?? new QuorateError('noLeader', '--managers names none');
-}
-
-/** Shows the progress of work that reports how many bytes it has processed. */
-export async function withProgress<T>(
-  label: string,
-  work: (onBytes: (bytes: number) => void) => Promise<T>,
-): Promise<T> {
-  let bytes = 0;
-  const bar = new ProgressBar(`${label}, MiB`, () => ({ done: Math.floor(bytes / MIB) }));
-  try {
-    return await work((sum) => {
-      bytes = sum;
-    });
-  } finally {
-    bar.stop();
-  }
-}
-
-const MIB = 1 << 20;
-const formatSize = (bytes: number): string =>
-  bytes < MIB ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MIB).toFixed(1)} MiB`;
 
 const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
   states.reduce((all, state) => all + tasks[state], 0);

@@ -117,7 +117,7 @@ export function createCommand(): Command {
     )
     .option(
       '--backup-every <duration>',
-      'how often the leader makes an automatic backup. Set this on all managers',
+      'how often an automatic backup is written to --backup-to. Set this on all managers',
     )
     .option(
       '--backup-to <directory>',

@@ -11,25 +11,34 @@ import {
   readStoredCas,
   restore,
 } from '../../manager/bootstrap/restore.js';
+import { decrypt } from '../../manager/keys/recovery-key.js';
 import { parseAddressBook } from '../../manager/members/address-book.js';
 import { describeUnset } from '../../model/secret.js';
 import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { print, printStderr } from '../../terminal/output.js';
+import { withProgress } from '../lib/backup-files.js';
+import {
+  addChoiceOptions,
+  addStoreOptions,
+  type ChoiceFlags,
+  type StoreFlags,
+  withDownloadedBackup,
+} from '../lib/backup-source.js';
 import { jsonOption } from '../lib/command.js';
 import { confirm } from '../lib/confirm.js';
 import { rethrowReadError } from '../lib/file-error.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { announce } from '../lib/lifetime.js';
 import { parseId } from '../lib/parse.js';
-import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
-import { formatBackup, withProgress } from './backup.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../lib/recovery-key.js';
+import { formatBackup } from './backup.js';
 
-interface Flags {
+interface Flags extends StoreFlags, ChoiceFlags {
   readonly dataDir: string;
   readonly name?: string;
-  readonly recoveryKeyFile?: string;
+  readonly recoveryKeyFile?: readonly string[];
   readonly takeOver?: boolean;
   readonly withSecrets?: boolean;
   readonly replace?: boolean;
@@ -39,11 +48,14 @@ interface Flags {
 }
 
 export const command = (): Command =>
-  new Command('restore')
+  addChoiceOptions(addStoreOptions(new Command('restore')))
     .description(
       'The backup is restored into an empty data directory, as an independent cluster with a new id, a new CA and new tokens. That cluster starts no tasks until you run quorate resume.',
     )
-    .argument('<file>', 'a backup')
+    .argument(
+      '<source>',
+      'a backup file, or a store as s3://BUCKET/PREFIX, whose credentials come from the AWS_* variables',
+    )
     .requiredOption('--data-dir <directory>', 'the empty data directory of the manager')
     .option(
       '--replace',
@@ -62,7 +74,7 @@ export const command = (): Command =>
       'replace the lost cluster, and keep its id, tokens and workers. This is rejected if the old cluster still has a quorum',
     )
     .addOption(
-      recoveryKeyOption(
+      recoveryKeysOption(
         'the file with the recovery key that quorate init printed. With --take-over, the key restores the secrets, and lets the workers reconnect by themselves',
       ),
     )
@@ -74,16 +86,24 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .action(run);
 
-async function run(
-  file: string,
-  { dataDir, name, takeOver, withSecrets, replace, out, recoveryKeyFile, yes, json }: Flags,
-): Promise<void> {
+async function run(source: string, flags: Flags): Promise<void> {
+  const { takeOver, withSecrets, out, recoveryKeyFile } = flags;
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
   if (withSecrets === true && recoveryKeyFile === undefined)
     throw new UsageError(
       '--with-secrets: only the recovery key opens them: add --recovery-key-file',
     );
+  const keys = readRecoveryKeys(recoveryKeyFile);
+  if (!source.startsWith('s3://')) return restoreFile(source, keys, flags);
+  return withDownloadedBackup(source, keys, flags, (file) => restoreFile(file, keys, flags));
+}
+
+async function restoreFile(
+  file: string,
+  keys: readonly string[],
+  { dataDir, name, takeOver, withSecrets, replace, out, yes, json }: Flags,
+): Promise<void> {
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
     rethrowReadError(file),
   );
@@ -92,7 +112,8 @@ async function run(
     name ?? getDefaultName(header, takeOver === true && replace === true),
     '--name',
   );
-  const key = recoveryKeyFile === undefined ? null : readRecoveryKey(recoveryKeyFile);
+  const box = header.cas ?? header.secrets;
+  const key = keys.find((each) => box && decrypt(each, box) !== null) ?? keys[0] ?? null;
   const cas = key === null ? null : decryptCas(header, key);
   const values = key === null ? null : decryptSecrets(header, key);
   if (json !== true) print(formatBackup(header, bytes));
@@ -141,7 +162,7 @@ async function run(
   if (header.tls && storedCas !== null)
     printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
   else if (header.tls && cas === null) {
-    printStderr(formatMissingCaWarning(header, recoveryKeyFile));
+    printStderr(formatMissingCaWarning(header, key !== null));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
   const { directory, timeline, missingSecrets } = await restoreAs({
@@ -187,13 +208,13 @@ function withByteCount(backup: Backup, onBytes: (bytes: number) => void): Backup
   };
 }
 
-const formatMissingCaWarning = ({ cas }: BackupHeader, file: string | undefined): string =>
+const formatMissingCaWarning = ({ cas }: BackupHeader, hasKey: boolean): string =>
   `${
     cas === null
       ? 'This backup was made without a recovery key, so it does not contain the CA of the cluster.'
       : 'Without its recovery key (--recovery-key-file) the CA in this backup cannot be read.'
   } The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
-    cas === null && file !== undefined ? ' The given recovery key is not used.' : ''
+    cas === null && hasKey ? ' The given recovery key is not used.' : ''
   }`;
 
 function formatMissingSecrets({ secrets }: BackupHeader, ids: readonly string[]): string[] {

@@ -21,6 +21,7 @@ import {
   printJson,
   printStderr,
 } from '../../terminal/output.js';
+import { formatLastBackup } from '../lib/backup-text.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -202,6 +203,7 @@ function formatStatus(
       ['leader', leader],
       ['tasks', formatTaskCounts(best.tasks)],
       ['nodes', formatNodeCounts(best.nodes)],
+      ...(best.backupStore ? [['backup', formatLastBackup(best.backupStore)] as const] : []),
       ['version', formatReleases(best, statuses)],
       ['upgrade', formatClusterVersion(best.clusterVersion)],
     ]),

@@ -98,7 +98,7 @@ function inheritClusterFlags(self: Command): void {
   const { parent } = self;
   for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json'])
     if (self.getOptionValueSource(name) !== 'cli' && parent?.getOptionValueSource(name) === 'cli')
-      self.setOptionValue(name, parent.getOptionValue(name));
+      self.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
 }
 
 /** The parser of a flag that can be repeated. */

@@ -1,4 +1,5 @@
 import type { CertificateAuthority, Token } from '../../model/access.js';
+import type { BackupStore } from '../../model/backup.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';
@@ -261,10 +262,19 @@ export interface AccessRecord {
   readonly tokens: readonly Token[];
   readonly cas: readonly CertificateAuthority[];
   readonly recoveryKey: string | null;
+  /** These two need cluster version 5. JSON omits them while they are undefined. */
+  readonly backupStore?: BackupStore | undefined;
+  readonly copyOf?: string | undefined;
 }
 
-export const encodeAccess = ({ tokens, cas, recoveryKey }: AccessRecord): Uint8Array =>
-  encodeRecord({ tokens, cas, recoveryKey } satisfies AccessRecord);
+export const encodeAccess = ({
+  tokens,
+  cas,
+  recoveryKey,
+  backupStore,
+  copyOf,
+}: AccessRecord): Uint8Array =>
+  encodeRecord({ tokens, cas, recoveryKey, backupStore, copyOf } satisfies AccessRecord);
 
 export const decodeAccess = (value: Uint8Array): AccessRecord =>
   parseVersioned(value, RECORD_VERSION, 'record of tokens') as AccessRecord;

@@ -3,6 +3,7 @@ import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { epoch, session } from '../../model/ids.js';
 import { toSecretId } from '../../model/secret.js';
+import { hasRule } from '../../model/versions.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { checkApplication } from '../queries/applications.js';
 import type { Reader } from '../queries/workflows.js';
@@ -17,6 +18,7 @@ import {
   setRecoveryKey,
 } from './access.js';
 import { assign } from './assignments.js';
+import { deleteBackup, recordBackup, setBackupStore } from './backups.js';
 import { setClock } from './clock.js';
 import { resumeAfter } from './halts.js';
 import { signal, wake } from './history/signals.js';
@@ -236,6 +238,9 @@ const COMMANDS: {
     apply: (context, { publicKey }) => setRecoveryKey(context, publicKey),
     subject: only('recoveryKey'),
   },
+  setBackupStore: { apply: setBackupStore, subject: only('backupStore') },
+  recordBackup: { apply: recordBackup, subject: only('backup'), silent: true },
+  deleteBackup: { apply: deleteBackup, subject: byId('backup') },
 
   beginTimeline: { apply: beginTimeline, subject: only('timeline') },
   setClock: { apply: setClock, subject: cluster, silent: true },
@@ -297,6 +302,10 @@ function beginTimeline(
 ): Outcome {
   const { state, index } = context;
   state.originId ??= restoredFrom ?? null;
+  if (restoredFrom !== undefined && hasRule(state, 'backupStore')) {
+    state.access.copyOf = restoredFrom;
+    state.dirty.access = true;
+  }
   distrustVolumes(context);
   state.epoch = epoch(state.epoch + TIMELINE_GAP);
   state.session = session(state.session + TIMELINE_GAP);

@@ -141,10 +141,10 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton<codec.AccessRecord>({
     key: codec.ACCESS_KEY,
     flag: 'access',
-    toStored: ({ access: { tokens, cas, recoveryKey } }) =>
-      tokens.size + cas.length === 0 && recoveryKey === null
+    toStored: ({ access: { tokens, cas, recoveryKey, backupStore, copyOf } }) =>
+      tokens.size + cas.length === 0 && (recoveryKey ?? backupStore ?? copyOf) === undefined
         ? null
-        : { tokens: [...tokens.values()], cas, recoveryKey },
+        : { tokens: [...tokens.values()], cas, recoveryKey, backupStore, copyOf },
     load({ access }, { tokens, ...rest }) {
       for (const token of tokens) access.tokens.set(token.id, token);
       Object.assign(access, rest);

@@ -1,5 +1,6 @@
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { StopCause, TryOutcome } from '../../model/attempts.js';
+import type { BackupStore } from '../../model/backup.js';
 import type { Outcome } from '../../model/command.js';
 import type { ClockSegment } from '../../model/dates.js';
 import {
@@ -126,6 +127,10 @@ export interface AccessState {
   readonly cas: CertificateAuthority[];
   /** The public key that encrypts the CAs in backups, or null if backups omit them. */
   recoveryKey: string | null;
+  /** The store for backups, with its credentials. */
+  backupStore: BackupStore | undefined;
+  /** For an independent copy, the id of the cluster whose backup was restored. `originId` is the first such id. */
+  copyOf: string | undefined;
 }
 
 export type TaskCounts = { [State in TaskState]: number };
@@ -266,7 +271,14 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     nodes: new Map(),
     labels: new Map(),
     health: new NodeHealth(),
-    access: { tokens: new Map(), nodeOwners: new Map(), cas: [], recoveryKey: null },
+    access: {
+      tokens: new Map(),
+      nodeOwners: new Map(),
+      cas: [],
+      recoveryKey: null,
+      backupStore: undefined,
+      copyOf: undefined,
+    },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: createQueues(),
     attemptLogs: new AttemptLogs(),

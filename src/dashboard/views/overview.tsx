@@ -1,3 +1,4 @@
+import { formatStore } from '../../model/backup.js';
 import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
 import { PAGES } from '../../protocol/pages.js';
@@ -11,7 +12,7 @@ import { ChartSection, Outcomes, readRange } from '../components/throughput.js';
 import { countConditions, toListFilter } from '../conditions.js';
 import { can } from '../rights.js';
 import { linkTo } from '../router.js';
-import { capitalize, count, describeEvent, formatTime, pluralize } from '../text.js';
+import { capitalize, count, describeEvent, duration, formatTime, pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
 const MAX_EVENTS = 6;
@@ -45,6 +46,11 @@ export function OverviewPage(props: ViewProps) {
           ) : (
             <NodeGrid nodes={nodes} />
           )}
+        </Section>
+      )}
+      {scope === undefined && (
+        <Section title="Backups">
+          <LastBackup overview={overview} />
         </Section>
       )}
       <div class="beside">
@@ -142,6 +148,26 @@ const formatNodeCounts = (
   ]
     .filter(Boolean)
     .join(', ');
+
+function LastBackup({ overview: { at, cluster } }: { readonly overview: Overview }) {
+  const store = cluster.backupStore;
+  if (store === undefined)
+    return (
+      <p class="quiet">
+        No store for backups is set. To keep backups off these machines, run{' '}
+        <code>quorate backup store set s3://BUCKET/PREFIX</code>
+      </p>
+    );
+  const place = <code>{formatStore(store)}</code>;
+  if (store.isReadOnly) return <p>This cluster is an independent copy, and only reads {place}.</p>;
+  if (store.last === null) return <p>No backup has reached {place} yet.</p>;
+  return (
+    <p>
+      The last backup was made {duration(Math.max(0, at - store.last.createdAt))} ago, and is in{' '}
+      {place}.
+    </p>
+  );
+}
 
 function Managers({ overview: { managers, cluster } }: { readonly overview: Overview }) {
   const rows =

@@ -4,7 +4,7 @@ import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
 import { getServiceStatus } from '../summaries/services.js';
 import { countTasks } from '../summaries/tasks.js';
-import { computeBackupAlerts, computeSecretAlerts } from './backups.js';
+import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
 import { computeImageVolumeAlerts } from './image-volumes.js';
 import {
@@ -98,6 +98,7 @@ function computeOperatorAlerts(sources: AlertSources, maxNamed?: number): Alert[
     ...computeNodeDiskAlerts(leadership, maxNamed),
     ...computeStateLimitAlerts(leadership),
     ...computeBackupAlerts(sources),
+    ...computeStoreAlerts(sources),
     ...computeSecretAlerts(sources),
     ...computeFlagAlerts(sources.replica),
   ];

@@ -1,24 +1,51 @@
 import { type Alert, createAlert } from '../../model/alert.js';
-import type { Replica } from '../replica/replica.js';
+import { formatStore, getOverdueMs } from '../../model/backup.js';
+import { formatDuration } from '../../model/durations.js';
 import type { AlertSources } from './sources.js';
 
-export function computeBackupAlerts({ replica, backups, config: { name } }: AlertSources): Alert[] {
-  if (!backups) return computeFollowerBackupAlerts(replica);
-  const { error } = backups.stats;
-  if (error === null) return [];
-  const text = `The automatic backup of manager ${name} fails: ${error}. Check that the manager can write to the directory given in --backup-to. Under systemd, add that directory to ReadWritePaths.`;
+/** The backups that each manager writes to the directory in its `--backup-to`. */
+export function computeBackupAlerts({ replica, backups, config }: AlertSources): Alert[] {
+  const { monitor } = replica;
+  const active = monitor.listBackupManagers();
+  const alerts = active
+    .filter(({ id, isFailing }) => isFailing && id !== config.serverId)
+    .map(({ name }) => {
+      const text = `The automatic backup of manager ${name} fails. Look in the log of that manager for the reason.`;
+      return createAlert('backupFailing', name, text);
+    });
+  if (backups?.stats.error != null) {
+    const text = `The automatic backup of manager ${config.name} fails: ${backups.stats.error}. Check that the manager can write to the directory given in --backup-to. Under systemd, add that directory to ReadWritePaths.`;
+    return [createAlert('backupFailing', config.name, text), ...alerts];
+  }
+  const name = monitor.listFlags().find(({ flags }) => flags?.backupEveryMs)?.name;
+  if (backups || active.length > 0 || name === undefined) return alerts;
+  const text = `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or start the other managers with the backup flags too.`;
   return [createAlert('backupFailing', name, text)];
 }
 
-/** A leader without flags for backups depends on a follower that has them. */
-function computeFollowerBackupAlerts({ monitor }: Replica): Alert[] {
-  const active = monitor.findBackupManager();
-  const name = (active ?? monitor.listFlags().find(({ flags }) => flags?.backupEveryMs))?.name;
-  if (name === undefined || active?.isFailing === false) return [];
-  const text = active
-    ? `The automatic backup of manager ${name} fails. Look in the log of that manager for the reason.`
-    : `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or start the other managers with the backup flags too.`;
-  return [createAlert('backupFailing', name, text)];
+export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Alert[] {
+  const store = replica.state.access.backupStore;
+  if (store === undefined || store.isReadOnly) return [];
+  const error = storeBackups?.error?.message;
+  const ageMs = replica.clusterMs() - store.sinceAt;
+  if (ageMs > getOverdueMs(store.everyMs)) {
+    const cause =
+      error === undefined
+        ? 'The current upload has not finished yet.'
+        : `The last attempt failed: ${error}.`;
+    const text = `No backup has reached ${formatStore(store)} for ${formatDuration(ageMs)}. ${cause}`;
+    return [createAlert('backupOverdue', null, text)];
+  }
+  if (error !== undefined)
+    return [
+      createAlert(
+        'backupStoreFailing',
+        null,
+        `The last backup failed, and will be tried again: ${error}.`,
+      ),
+    ];
+  const warning = storeBackups?.pruneWarning;
+  return warning ? [createAlert('backupsNotDeleted', null, `New ${warning}.`)] : [];
 }
 
 /** Returns null unless a backup would omit the values of secrets. */

@@ -1,5 +1,6 @@
 import type { Alert } from '../../model/alert.js';
 import type { BackupSchedule } from '../backup/schedule.js';
+import type { StoreBackups } from '../backup/store-backups.js';
 import type { Replica } from '../replica/replica.js';
 import type { ManagerConfig } from '../shared/config.js';
 
@@ -9,6 +10,8 @@ export interface AlertSources {
   readonly config: ManagerConfig;
   /** Missing or null if this manager makes no backups by itself. */
   readonly backups?: BackupSchedule | null;
+  /** Missing in a test cluster, which uploads nothing to a store. */
+  readonly storeBackups?: StoreBackups;
   /** Missing if there was no such alert when this manager started. */
   readonly lastWriteAlert?: () => Alert | null;
 }

@@ -10,6 +10,8 @@ import { type BackupSource, createBackup, PROGRESS_PERIOD_MS } from './create.js
 import { PART_SUFFIX, saveBackup } from './file.js';
 
 const CHECK_INTERVAL_MS = 10_000;
+/** The managers check at different moments, so one check would not keep their turns apart. */
+const CHECKS_PER_TURN = 2;
 const RETRY_MS = 60_000;
 /** A backup of another manager may be this far in the future, because clocks differ. */
 const CLOCK_SKEW_MS = 60_000;
@@ -32,9 +34,12 @@ export interface BackupSchedule {
 }
 
 /**
- * Creates backups while this manager leads, so that managers with the same settings make each
- * backup once. The names of the existing files say when the next one is due, also after a restart
- * and under a new leader. If the leader has no plan for backups, one follower makes them.
+ * Keeps a recent backup in this manager's directory. The names of the existing files say when the
+ * next backup is due, also after a restart.
+ *
+ * The managers cannot tell whether they share the directory, so they take turns. The leader goes
+ * first, and each follower waits for a few more checks. In a shared directory, a follower then finds
+ * the new file, and has nothing to do. In a directory of its own, the follower makes a backup too.
  */
 export function scheduleBackups(
   source: BackupSource & { readonly logger: Logger },
@@ -45,23 +50,36 @@ export function scheduleBackups(
   const prefix = `${replica.config.clusterId}-`;
   let stopping = false;
   let timer: Timer | null = null;
+  /** How many checks in a row have found that a backup is due. */
+  let dueChecks = 0;
 
+  const isOwnTurn = async (): Promise<boolean> => {
+    const { leadership, leaderId, monitor, config } = replica;
+    if (leadership !== null) return true;
+    const before = monitor
+      .listBackupManagers()
+      .filter(({ id }) => id === leaderId || id < config.serverId);
+    if (dueChecks <= CHECKS_PER_TURN * before.length) return false;
+    return !(await isBeingWritten(plan.directory, prefix, clock.wallMs()));
+  };
   const backUpIfDue = async (): Promise<void> => {
-    const { leadership, leader, monitor } = replica;
-    if (leadership === null && (leader === null || !monitor.backsUpFor(leader.id))) return;
+    if (replica.leadership === null && replica.leader === null) return;
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
     stats.newestAt =
       (await listBackups(plan.directory, prefix))
         .map(({ at }) => at)
         .findLast((at) => at <= nowMs + CLOCK_SKEW_MS) ?? null;
-    if (stats.newestAt !== null && nowMs - stats.newestAt < plan.everyMs) return;
+    const isDue = stats.newestAt === null || nowMs - stats.newestAt >= plan.everyMs;
+    dueChecks = isDue ? dueChecks + 1 : 0;
+    if (!isDue || !(await isOwnTurn())) return;
     const path = join(plan.directory, `${prefix}${formatTimestamp(nowMs)}${SUFFIX}`);
     const startedAt = clock.nowMs();
     const bytes = await saveBackup(
       path,
       abortable(await createBackup(source), () => stopping),
     );
+    dueChecks = 0;
     stats.succeeded += 1;
     stats.newestAt = nowMs;
     logger.log('info', 'a backup was made', {
@@ -141,6 +159,20 @@ async function listBackups(
       all.push({ name, at: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
   }
   return all;
+}
+
+/** Whether another manager has recently written to an unfinished backup in the directory. */
+async function isBeingWritten(
+  directory: string,
+  prefix: string,
+  nowMs: WallTime,
+): Promise<boolean> {
+  for (const { name } of await listBackups(directory, prefix, PART_SUFFIX)) {
+    // A file that has vanished since the listing has just been finished.
+    const stats = await fsp.stat(join(directory, name)).catch(() => null);
+    if (stats === null || Math.abs(nowMs - stats.mtimeMs) < CLOCK_SKEW_MS) return true;
+  }
+  return false;
 }
 
 async function* abortable(

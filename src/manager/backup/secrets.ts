@@ -1,13 +1,37 @@
 /* In a backup, the records of secrets have no values. The header has those, sealed for the recovery key. */
+
 import type { LocalSnapshot } from '../../../storage/storage.js';
-import { encodeRecord } from '../../cluster/codec/records.js';
+import {
+  ACCESS_KEY,
+  type AccessRecord,
+  decodeAccess,
+  encodeRecord,
+} from '../../cluster/codec/records.js';
 import { SECRETS } from '../../cluster/state/entities.js';
+import type { StoreCredentials } from '../../model/backup.js';
 import type { Secret } from '../../model/secret.js';
 import { encryptFor } from '../keys/recovery-key.js';
 import type { BackupHeader } from './header.js';
 
 /** By the id of their secret. */
 export type SecretValues = { readonly [id: string]: Secret['values'] };
+
+/** The credentials of the store are sealed with the secrets. The id of a real secret has a colon. */
+const STORE_ID = 'backupStore';
+
+/** Returns the record with these credentials for its store, if it has a store. */
+export const withCredentials = (
+  access: AccessRecord,
+  credentials: StoreCredentials | null,
+): AccessRecord => ({
+  ...access,
+  backupStore: access.backupStore && { ...access.backupStore, credentials },
+});
+
+export function findCredentials(values: SecretValues | null | undefined): StoreCredentials | null {
+  const text = values?.[STORE_ID]?.[0]?.value;
+  return text === undefined ? null : (JSON.parse(text) as StoreCredentials);
+}
 
 export const isSecretKey = (key: string): boolean =>
   key >= SECRETS.range.gte && key < SECRETS.range.lt;
@@ -24,6 +48,9 @@ export async function sealSecrets(
     const { id, values } = SECRETS.decode(record);
     if (values.length > 0) all[id] = values;
   }
+  const access = snapshot.get(ACCESS_KEY);
+  const credentials = access && decodeAccess(access).backupStore?.credentials;
+  if (credentials) all[STORE_ID] = [{ version: 1, value: JSON.stringify(credentials) }];
   if (Object.keys(all).length === 0) return {};
   return { secrets: recoveryKey === null ? null : encryptFor(recoveryKey, JSON.stringify(all)) };
 }

@@ -3,7 +3,13 @@ import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raf
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import { ACCESS_KEY, encodeRecord, RECORD_VERSION } from '../../cluster/codec/records.js';
+import {
+  ACCESS_KEY,
+  decodeAccess,
+  encodeAccess,
+  encodeRecord,
+  RECORD_VERSION,
+} from '../../cluster/codec/records.js';
 import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.js';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { Command } from '../../model/command.js';
@@ -14,7 +20,12 @@ import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHeader } from '../backup/header.js';
-import { isSecretKey, type SecretValues } from '../backup/secrets.js';
+import {
+  findCredentials,
+  isSecretKey,
+  type SecretValues,
+  withCredentials,
+} from '../backup/secrets.js';
 import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
@@ -150,6 +161,9 @@ export async function restore(
 
   const missingSecrets: string[] = [];
   const mapValue = (key: string, value: Uint8Array): Uint8Array => {
+    const credentials = key === ACCESS_KEY ? findCredentials(secrets) : null;
+    if (credentials !== null)
+      return encodeAccess(withCredentials(decodeAccess(value), credentials));
     if (!isSecretKey(key)) return value;
     const stored = SECRETS.decode(value);
     const secret = { ...stored, values: secrets?.[stored.id] ?? stored.values };

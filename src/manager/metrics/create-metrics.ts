@@ -4,6 +4,7 @@ import type { Clock } from '../../shared/clock.js';
 import type { Replies } from '../api/http/replies.js';
 import type { HttpStats } from '../api/http/server.js';
 import type { BackupSchedule } from '../backup/schedule.js';
+import type { StoreBackups } from '../backup/store-backups.js';
 import type { TcpTransport } from '../peers/peers.js';
 import type { Replica } from '../replica/replica.js';
 import type { DiskWatch } from '../shared/disk-watch.js';
@@ -27,6 +28,7 @@ export interface MetricsSources {
   readonly writeSeconds: Histogram;
   /** Null if this manager makes no backups by itself. */
   readonly backups: BackupSchedule | null;
+  readonly storeBackups?: StoreBackups;
   readonly disk: DiskWatch;
   readonly version: string;
   readonly clock: Clock;
@@ -48,7 +50,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addRaftMetrics(page, replica);
   addProposalMetrics(page, replica);
   addLeaderMetrics(page, replica, clock);
-  addBackupMetrics(page, replica, sources.backups);
+  addBackupMetrics(page, replica, sources.backups, sources.storeBackups);
   addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
   addPeerMetrics(page, replica, sources.transport);
   addHttpMetrics(page, sources.http, sources.responses);

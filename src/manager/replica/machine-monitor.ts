@@ -100,27 +100,17 @@ export class MachineMonitor {
     });
   }
 
-  /** Whether the leader makes no backups, and this is the first running manager that can. */
-  backsUpFor(leader: ServerId): boolean {
-    return (
-      this.machines.getFlags(leader)?.backupEveryMs === 0 &&
-      this.findBackupManager()?.id === this.#options.self
-    );
-  }
-
-  /** The first running manager that can make backups, or null. */
-  findBackupManager(): { id: ServerId; name: string; isFailing: boolean } | null {
+  /** The running managers that have the flags for backups, and can make backups. */
+  listBackupManagers(): { id: ServerId; name: string; isFailing: boolean }[] {
     const { clock, managers } = this.#options;
-    for (const { id, name } of managers()) {
+    return managers().flatMap(({ id, name }) => {
       const status = this.machines.getStatus(id, clock.nowMs());
-      if (
-        status?.flags?.backupEveryMs &&
+      return status?.flags?.backupEveryMs &&
         status.readyIndex > 0 &&
         !status.verification?.hasDiverged
-      )
-        return { id, name, isFailing: status.isBackupFailing === true };
-    }
-    return null;
+        ? { id, name, isFailing: status.isBackupFailing === true }
+        : [];
+    });
   }
 
   /** Reports with the next tick. */

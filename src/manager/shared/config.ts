@@ -54,7 +54,7 @@ export interface ManagerSettings {
   readonly backups?: BackupPlan;
 }
 
-/** Every `everyMs` the leader writes a backup to `directory`, and keeps the newest `keep`. */
+/** Every `everyMs` a manager writes a backup to `directory`, and keeps the newest `keep`. */
 export interface BackupPlan {
   readonly everyMs: number;
   readonly keep: number;

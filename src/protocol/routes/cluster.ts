@@ -146,6 +146,6 @@ export const clusterRoutes = {
     scoped: 'deny',
     stream: true,
     summary:
-      'Download a backup of the cluster as one compressed file with checksums. Any manager can serve the backup',
+      'Download a backup of the cluster as one compressed file with checksums. With `id`, download that backup from the store instead, still encrypted. Any manager can serve the backup',
   },
 } as const satisfies Record<string, Route>;

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { BackupStoreViewSchema } from './backups.js';
 import { Closed, closed, Id, Nullable } from './common.js';
 
 /** The id of a cluster and its timeline (timeline.ts). */
@@ -70,6 +71,8 @@ export const ClusterViewSchema = Type.Object({
   }),
   nodes: Type.Object({ ready: Type.Integer(), draining: Type.Integer(), lost: Type.Integer() }),
   paused: PausesSchema,
+  /** Missing if the cluster has no store for backups, or if the token is limited to queues. */
+  backupStore: Type.Optional(BackupStoreViewSchema),
   /** The disk with the data directory of the responding manager, or null if not known. */
   disk: Nullable(
     Type.Object({

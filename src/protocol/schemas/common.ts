@@ -34,6 +34,7 @@ export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schem
 /** The durations that are arguments of a request. Those that are stored have rows. */
 export const REQUEST_DURATIONS = {
   deadline: duration({ max: '365d' }),
+  every: duration({ min: '1s', max: '30d' }),
   olderThan: duration({ max: '36500d' }),
   ttl: duration({ max: '36500d' }),
   wait: duration({ max: '60s' }),

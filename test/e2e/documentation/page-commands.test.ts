@@ -26,6 +26,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
     /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Deploying a cluster:)/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
+  'run by test/e2e/backups/guide.long.ts': /^docs\/operations\/backup-store.md,/,
   'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
   'run by test/deploy/containers.ts': /^docs\/operations\/deploy.md, (Containers|Kubernetes):/,

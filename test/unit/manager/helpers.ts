@@ -28,6 +28,7 @@ import type { WorkerHeartbeat } from '../../../src/protocol/worker-messages.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import { decodeToJson } from '../../../src/shared/payload.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
+import { createMemoryStore } from '../../backups/memory-store.js';
 import { configOf, directoryOf, type Founded, founded } from '../../bootstrapped.js';
 import { checkInvariants } from '../../invariants.js';
 import { SimDisk } from '../../sim/disk.js';
@@ -81,6 +82,8 @@ type Unary = JsonRoute;
  * real; the network and the disk are simulated.
  */
 export class VirtualCluster {
+  /** The objects in the store for backups, whatever its address is. */
+  readonly bucket = new Map<string, Uint8Array>();
   readonly scheduler = new Scheduler();
   readonly random: SimRandom;
   readonly network: Network = new Network();
@@ -212,6 +215,7 @@ export class VirtualCluster {
       config: manager.config,
       call: this.#callPort(),
       workerRequests: manager.questions,
+      openStore: async () => createMemoryStore(this.bucket),
       clock: process.clock,
       random,
       logger,

@@ -32,6 +32,7 @@ const MAX_WAITING = 100;
 
 export function certificateHandlers({
   replica,
+  storeBackups,
   config,
   clock,
   random,
@@ -154,6 +155,7 @@ export function certificateHandlers({
       if (!isPublicKey(publicKey))
         throw fieldError(['publicKey'], 'this is not the public half of a recovery key');
       const outcome = await proposeOrThrow(replica, { type: 'setRecoveryKey', publicKey }, caller);
+      storeBackups?.wake();
       return { revision: outcome.revision };
     },
   });

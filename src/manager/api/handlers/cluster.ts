@@ -19,6 +19,7 @@ import type { Replica } from '../../replica/replica.js';
 import { listPauses } from '../../summaries/pauses.js';
 import { countTasks } from '../../summaries/tasks.js';
 import { implement } from '../api.js';
+import { toStoreView } from './backups/store.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { getClusterRef, requireLeadership } from './reads.js';
@@ -138,10 +139,9 @@ function getRole(replica: Replica, status: RaftStatus): string {
 const getFollowerRole = ({ configuration }: RaftStatus, id: RaftStatus['id']): string =>
   configuration.voters.includes(id) ? 'follower' : 'learner';
 
-export function clusterView(
-  { replica, config, version }: HandlersOptions,
-  scope: Scope,
-): ClusterView {
+export function clusterView(options: HandlersOptions, scope: Scope): ClusterView {
+  const { replica, config, version } = options;
+  const backupStore = scope === undefined && toStoreView(options);
   const status = replica.status();
   const { state } = replica;
   const nodes = { ready: 0, draining: 0, lost: 0 };
@@ -178,6 +178,7 @@ export function clusterView(
     tasks: countTasks(state, scope),
     nodes,
     paused: listPauses(state, scope),
+    ...(backupStore && { backupStore }),
     disk: replica.monitor.disk(),
     version,
     clusterVersion: versionView(state),

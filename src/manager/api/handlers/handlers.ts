@@ -1,11 +1,12 @@
 import type { RequestInput, ResponseOf } from '../../../protocol/http.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { isWrite, type JsonRoute, routes } from '../../../protocol/routes.js';
-import { createBackup } from '../../backup/create.js';
 import { divergedError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ApiHandlers, CallContext } from '../api.js';
 import { auditHandlers } from './audit.js';
+import { backupHandlers } from './backups/backups.js';
+import { backupStoreHandlers } from './backups/store.js';
 import { bulkHandlers } from './bulk/bulk.js';
 import { certificateHandlers } from './certificates.js';
 import { clusterHandlers } from './cluster.js';
@@ -63,7 +64,8 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...auditHandlers(options),
     ...eventHandlers(options),
     ...certificateHandlers(options),
-    getBackup: () => createBackup(options),
+    ...backupHandlers(options),
+    ...backupStoreHandlers(options),
   };
   // The reader of a stream chooses another manager itself.
   const routed = Object.entries<Route>(routes)

@@ -1,3 +1,4 @@
+import type { openStore } from '../../../backups/store.js';
 import type { Transport } from '../../../protocol/transport.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
@@ -15,6 +16,8 @@ export interface HandlersOptions extends AlertSources {
   readonly random: Random;
   readonly logger: Logger;
   readonly version: string;
+  /** Tests in virtual time replace the store for backups. */
+  readonly openStore?: typeof openStore;
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */

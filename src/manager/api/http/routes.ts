@@ -82,7 +82,9 @@ async function sendBytes(
     const bytes = await source;
     reply.hijack();
     replies.count(name, 200);
-    raw.writeHead(200, { 'content-type': 'application/gzip', 'cache-control': 'no-store' });
+    const isEncrypted = 'id' in (request.query as object);
+    const type = isEncrypted ? 'application/octet-stream' : 'application/gzip';
+    raw.writeHead(200, { 'content-type': type, 'cache-control': 'no-store' });
     for await (const chunk of bytes)
       if (signal.aborted || (!raw.write(chunk) && !(await drained(raw)))) break;
     if (signal.aborted) raw.destroy();

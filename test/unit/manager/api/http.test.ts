@@ -85,6 +85,13 @@ t.test(
           labels: {},
         },
         moveManager: { peer: 'm4:7201', api: 'http://m4:7101' },
+        setBackupStore: { to: 's3://bucket' },
+        probeBackupStore: {
+          to: 's3://bucket',
+          endpoint: null,
+          region: 'r',
+          credentials: { accessKeyId: 'a', secretAccessKey: 'b' },
+        },
         setRecoveryKey: { publicKey: 'abc=' },
         createToken: { name: 'n', role: 'read' },
         issueCertificate: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },

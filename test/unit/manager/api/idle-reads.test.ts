@@ -118,6 +118,8 @@ const getRequests = (
         { forwarded: false, signal: new AbortController().signal },
       ),
   ],
+  getBackupStore: [() => sim.call(manager, 'getBackupStore', {})],
+  listBackups: [() => sim.call(manager, 'listBackups', {})],
   whoAmI: [() => sim.call(manager, 'whoAmI', {})],
   getCa: [() => sim.call(manager, 'getCa', {})],
   listTokens: [() => sim.call(manager, 'listTokens', {})],
@@ -146,6 +148,7 @@ async function readAll(
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
     getVolume: 'volumeNotFound',
+    listBackups: 'storeNotSet',
     getService: 'serviceNotFound',
     listEndpoints: 'serviceNotFound',
     getVerification: 'verificationNotFound',

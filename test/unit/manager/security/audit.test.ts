@@ -14,8 +14,9 @@ import { systemRandom } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../helpers.js';
 
-/** Routes that are called by processes, not by people. */
+/** Routes that are called by processes, and `createBackup`, which only brings a backup forward. */
 type Machine =
+  | 'createBackup'
   | 'registerNode'
   | 'reportNode'
   | 'renewLeases'
@@ -45,6 +46,9 @@ const work = { type: 'handler', name: 'work' } as const;
 const named = (id: string) => ({ params: { id } });
 
 /** The routes are called in this order. Omitting one is a compile error. */
+const PUBLIC_KEY = createRecoveryKey().publicKey;
+const BACKUP_ID = '20270101T000000Z-1-abc';
+
 const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (tokenId) => ({
   submitTask: {
     input: { body: { id: 'single', run: work, delay: '1h' } },
@@ -156,9 +160,21 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
   rotateCa: { input: {}, told: 'addCa ca.changed ' },
   pruneCa: { input: { query: { force: 'true' } }, told: 'pruneCa ca.changed ' },
   setRecoveryKey: {
-    input: { body: { publicKey: createRecoveryKey().publicKey } },
+    input: { body: { publicKey: PUBLIC_KEY } },
     told: 'setRecoveryKey recoveryKey.changed ',
   },
+  setBackupStore: {
+    input: {
+      body: {
+        to: 's3://bucket',
+        credentials: { accessKeyId: 'a', secretAccessKey: 'b' },
+        recoveryPublicKey: PUBLIC_KEY,
+      },
+    },
+    told: 'setBackupStore backupStore.changed ',
+  },
+  deleteBackup: { input: named(BACKUP_ID), told: `deleteBackup backup.changed ${BACKUP_ID}` },
+  removeBackupStore: { input: {}, told: 'setBackupStore backupStore.changed ' },
   demoteManager: { input: named('m3'), told: 'demoteManager manager.changed m3' },
   promoteManager: { input: named('m3'), told: 'promoteManager manager.changed m3' },
   moveManager: {
@@ -206,6 +222,7 @@ t.test('each route that changes something is recorded with its caller', async (t
       1,
     ),
   );
+  sim.bucket.set(`virtual/1.a/state/${BACKUP_ID}.json`, new Uint8Array());
   const operations = OPERATIONS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
   for (const [route, { input, told: reported }] of Object.entries(operations) as [
     ByPeople,

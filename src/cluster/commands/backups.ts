@@ -1,0 +1,48 @@
+/*
+ * The store for backups is part of the record of tokens and keys. An independent copy of a cluster
+ * is restored without that record, so the copy starts without the store and its credentials.
+ */
+import { type BackupStore, isSamePlace } from '../../model/backup.js';
+import type { CommandOf, Outcome } from '../../model/command.js';
+import type { ApplyContext } from '../state/state.js';
+
+function putStore({ state, index }: ApplyContext, store: BackupStore | undefined): Outcome {
+  state.access.backupStore = store;
+  state.dirty.access = true;
+  return { code: 'ok', revision: index };
+}
+
+export function setBackupStore(
+  context: ApplyContext,
+  { settings, publicKey }: CommandOf<'setBackupStore'>,
+): Outcome {
+  const { access, nowMs } = context.state;
+  if (settings === null) return putStore(context, undefined);
+  if (publicKey !== null && publicKey !== (access.recoveryKey ?? publicKey))
+    return { code: 'stale', reason: 'the recovery key has just been replaced' };
+  access.recoveryKey ??= publicKey;
+  const before = isSamePlace(settings, access.backupStore) ? access.backupStore : undefined;
+  return putStore(context, {
+    ...settings,
+    last: before?.last ?? null,
+    sinceAt: before?.sinceAt ?? nowMs,
+  });
+}
+
+export function recordBackup(
+  context: ApplyContext,
+  { place, backup, startedAt }: CommandOf<'recordBackup'>,
+): Outcome {
+  const store = context.state.access.backupStore;
+  if (store === undefined || !isSamePlace(place, store))
+    return { code: 'stale', reason: 'the store was changed during the backup' };
+  return putStore(context, { ...store, last: backup, sinceAt: startedAt });
+}
+
+/** If the last backup was deleted, the cluster must no longer show it, and makes another at once. */
+export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBackup'>): Outcome {
+  const { state, index } = context;
+  const store = state.access.backupStore;
+  if (store?.last?.id !== id) return { code: 'ok', revision: index };
+  return putStore(context, { ...store, last: null, sinceAt: state.nowMs });
+}

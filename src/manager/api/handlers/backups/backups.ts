@@ -1,0 +1,115 @@
+import {
+  chooseBackup,
+  deleteBackup,
+  describeBackups,
+  listBackups,
+} from '../../../../backups/catalog.js';
+import { readEncrypted } from '../../../../backups/download.js';
+import type { ObjectStore } from '../../../../backups/object-store.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import { sleep } from '../../../../shared/clock.js';
+import { listOrigins, openClusterStore, requireStore } from '../../../backup/cluster-store.js';
+import { createBackup } from '../../../backup/create.js';
+import { implement } from '../../api.js';
+import { formatCursor, parseCursor } from '../cursors.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../outcomes.js';
+import { DEFAULT_PAGE_SIZE } from '../reads.js';
+import { requireDuration } from '../task-options.js';
+
+/** A follower waits 10 s for the leader by default, and should get the store's error before that. */
+const STORE_MS = 9000;
+const POLL_MS = 50;
+
+export function backupHandlers(options: HandlersOptions) {
+  const { replica, clock, storeBackups } = options;
+
+  const withStore = async <Result>(
+    work: (store: ObjectStore) => Promise<Result>,
+  ): Promise<Result> => {
+    await replica.read();
+    const controller = new AbortController();
+    const store = await openClusterStore(
+      replica.state,
+      { signal: controller.signal },
+      options.openStore,
+    );
+    const silence = `${store.name} did not respond within ${STORE_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
+    const timer = clock.after(STORE_MS, () =>
+      controller.abort(new QuorateError('storeUnreachable', silence)),
+    );
+    try {
+      return await work(store);
+    } finally {
+      timer.cancel();
+      store.close();
+    }
+  };
+
+  return implement({
+    getBackup: async ({ query: { id } }, { signal }) => {
+      if (id === undefined) return createBackup(options);
+      const ref = await withStore(async (store) => chooseBackup(await listBackups(store), { id }));
+      return (async function* () {
+        const store = await openClusterStore(replica.state, { signal }, options.openStore);
+        try {
+          yield* readEncrypted(store, ref);
+        } finally {
+          store.close();
+        }
+      })();
+    },
+
+    createBackup: async ({ query }, { signal }) => {
+      const deadline = clock.nowMs() + requireDuration('wait', query.wait);
+      await replica.read();
+      if (requireStore(replica.state).isReadOnly) throw originIsProtected();
+      if (storeBackups === undefined)
+        throw new QuorateError('invalidRequest', 'a test cluster uploads no backups');
+      const revision = Math.min(query.revision ?? Number.POSITIVE_INFINITY, replica.state.revision);
+      if (query.revision === undefined) storeBackups.request(revision);
+      for (;;) {
+        if (!replica.isLeader) throw replica.noLeader();
+        const backup = storeBackups.poll(revision);
+        if (backup !== null || signal.aborted || clock.nowMs() >= deadline)
+          return { revision, backup };
+        await sleep(clock, POLL_MS);
+      }
+    },
+
+    listBackups: ({ query: { id, limit = DEFAULT_PAGE_SIZE, cursor } }) =>
+      withStore(async (store) => {
+        const afterId = parseCursor(replica, cursor);
+        const all = (await listBackups(store)).filter((ref) => id === undefined || ref.id === id);
+        const start = all.findIndex((ref) => ref.id === afterId) + 1;
+        if (afterId !== null && start === 0)
+          throw new QuorateError(
+            'cursorExpired',
+            `the backup ${afterId} has just been deleted: begin the list again`,
+          );
+        const page = all.slice(start, start + limit);
+        const lastId = start + limit < all.length ? (page.at(-1)?.id ?? null) : null;
+        return {
+          backups: await describeBackups(store, page),
+          cursor: formatCursor(replica, lastId),
+        };
+      }),
+
+    deleteBackup: async ({ params: { id } }, { caller }) => {
+      await withStore(async (store) => {
+        const ref = chooseBackup(await listBackups(store), { id });
+        if (listOrigins(replica.state).includes(ref.source.clusterId)) throw originIsProtected();
+        await deleteBackup(store, ref);
+      });
+      const { revision } = await proposeOrThrow(replica, { type: 'deleteBackup', id }, caller);
+      storeBackups?.wake();
+      return { revision };
+    },
+  });
+}
+
+const originIsProtected = (): QuorateError =>
+  new QuorateError(
+    'storeAccessDenied',
+    'this cluster is an independent copy, so it never adds to or deletes from the backups of the original cluster. To back up the copy, give it a store with another prefix',
+  );

@@ -1,0 +1,230 @@
+import { isDeepStrictEqual } from 'node:util';
+import { requirePermanent } from '../../../../backups/credentials.js';
+import { toRecipient } from '../../../../backups/keys.js';
+import type { ObjectStore } from '../../../../backups/object-store.js';
+import { probeStore } from '../../../../backups/probe.js';
+import { checkAddress, openStore } from '../../../../backups/store.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import { formatTooEarly } from '../../../../manager/api/handlers/errors.js';
+import {
+  DEFAULT_BACKUP_EVERY_MS,
+  DEFAULT_REGION,
+  DEFAULT_RETENTION,
+  formatStore,
+  isSamePlace,
+  type StoreSettings,
+} from '../../../../model/backup.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
+import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { BodyOf } from '../../../../protocol/http.js';
+import type { BackupStoreResponse, BackupStoreView } from '../../../../protocol/schemas/backups.js';
+import { listOrigins } from '../../../backup/cluster-store.js';
+import { isPublicKey } from '../../../keys/recovery-key.js';
+import { hasJoined } from '../../../members/address-book.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../outcomes.js';
+import { requireDuration } from '../task-options.js';
+
+/** A follower waits 10 s for the leader by default, and the probes must end before that. */
+const PROBE_MS = 7000;
+const RELAY_MS = 1000;
+const COMMAND_BYTES = 4096;
+
+type Target = BodyOf<'probeBackupStore'>;
+
+export function backupStoreHandlers(options: HandlersOptions) {
+  const { replica, storeBackups } = options;
+  return implement({
+    getBackupStore: async () => {
+      await replica.read();
+      return toResponse(options);
+    },
+
+    setBackupStore: async ({ body }, { caller }) => {
+      const address = {
+        to: body.to.replace(/\/$/, ''),
+        endpoint: body.endpoint?.replace(/\/+$/, '') ?? null,
+        region: body.region ?? DEFAULT_REGION,
+      };
+      checkAddress(address);
+      const everyMs = requireDuration('every', body.every ?? DEFAULT_BACKUP_EVERY_MS);
+      await replica.read();
+      requireStoreRule(replica.state);
+      const before = replica.state.access.backupStore;
+      const credentials = body.credentials ? { ...body.credentials } : before?.credentials;
+      if (credentials == null)
+        throw fieldError(
+          ['credentials'],
+          'the cluster has no credentials for the store yet: give an access key',
+        );
+      requirePermanent(credentials);
+      const target = { ...address, credentials };
+      const wanted = { ...target, everyMs, keep: { ...DEFAULT_RETENTION, ...body.keep } };
+      const isUnchanged =
+        before !== undefined && isDeepStrictEqual({ ...before, ...wanted }, before);
+      const isReadOnly = isUnchanged ? before.isReadOnly : await holdsOrigin(options, target);
+      // A copy has its own key, but a drill shows the key of the original. No key is used for reading.
+      const publicKey = isReadOnly ? null : (body.recoveryPublicKey ?? null);
+      if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
+      if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
+
+      const settings: StoreSettings = { ...wanted, isReadOnly };
+      const isNew = !isSamePlace(address, before) || before?.isReadOnly === true;
+      if (isNew && !isReadOnly && publicKey === null) throw keyNotShown(replica.state);
+      const warnings = isReadOnly
+        ? [
+            `this cluster is an independent copy of the cluster whose backups are in ${formatStore(address)}, so it will only read that store, and will make no backups`,
+          ]
+        : await probeFromAllManagers(options, target);
+      await proposeOrThrow(
+        replica,
+        { type: 'setBackupStore', settings, publicKey },
+        caller,
+        COMMAND_BYTES,
+      );
+      storeBackups?.wake();
+      return { ...toResponse(options), changed: true, warnings };
+    },
+
+    removeBackupStore: async (_input, { caller }) => {
+      await replica.read();
+      if (replica.state.access.backupStore !== undefined)
+        await proposeOrThrow(
+          replica,
+          { type: 'setBackupStore', settings: null, publicKey: null },
+          caller,
+        );
+      storeBackups?.wake();
+      return toResponse(options);
+    },
+
+    probeBackupStore: async ({ body }) => ({ warning: await probe(options, body) }),
+  });
+}
+
+/** Returns null if the cluster has no store. */
+export function toStoreView({ replica, storeBackups }: HandlersOptions): BackupStoreView | null {
+  const store = replica.state.access.backupStore;
+  if (store === undefined) return null;
+  const { to, endpoint, region, everyMs, keep, credentials, isReadOnly, last } = store;
+  return {
+    to,
+    endpoint,
+    region,
+    everyMs,
+    keep,
+    hasCredentials: credentials !== null,
+    isReadOnly,
+    last,
+    error: storeBackups?.error?.message ?? null,
+    warning: storeBackups?.pruneWarning ?? null,
+  };
+}
+
+function toResponse(options: HandlersOptions): BackupStoreResponse {
+  const { recoveryKey } = options.replica.state.access;
+  return { store: toStoreView(options), recipient: recoveryKey && toRecipient(recoveryKey) };
+}
+
+function requireStoreRule(state: ClusterState): void {
+  if (hasRule(state, 'backupStore')) return;
+  const gate = { option: 'a store for backups', version: RULES.backupStore.since };
+  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
+}
+
+function keyNotShown({ access: { recoveryKey } }: ClusterState): QuorateError {
+  const advice =
+    recoveryKey === null
+      ? 'This cluster has no key yet. If you name a file that does not exist, the command line creates the key there'
+      : 'If the key is lost, create a new key with quorate backup key';
+  return new QuorateError(
+    'recoveryKeyWrong',
+    `backups in a store are useless without the recovery key, so you must show the key when you set a store (--recovery-key-file, or the option recoveryKey). ${advice}`,
+  );
+}
+
+function checkRecoveryKey({ access: { recoveryKey } }: ClusterState, shown: string): void {
+  if (!isPublicKey(shown))
+    throw fieldError(['recoveryPublicKey'], 'this is not the public half of a recovery key');
+  if (recoveryKey === null || recoveryKey === shown) return;
+  throw new QuorateError(
+    'recoveryKeyWrong',
+    `this is not the recovery key of the cluster, whose public half is ${toRecipient(recoveryKey)}. Nothing was changed. If that key is lost, create a new key with quorate backup key`,
+  );
+}
+
+/** Whether the store has anything of a cluster from whose backup this cluster was copied. */
+async function holdsOrigin(options: HandlersOptions, target: Target): Promise<boolean> {
+  const origins = listOrigins(options.replica.state);
+  if (origins.length === 0) return false;
+  return withProbeLimits(options, target, async (store) => {
+    for (const clusterId of origins)
+      for await (const _object of store.list(`${clusterId}/`)) return true;
+    return false;
+  });
+}
+
+/** Any manager can become the leader, so each must be able to reach the store. Returns warnings. */
+async function probeFromAllManagers(options: HandlersOptions, target: Target): Promise<string[]> {
+  const { replica, config, call } = options;
+  const others = replica.members.managers.filter(
+    (each) => each.id !== config.serverId && hasJoined(each),
+  );
+  const input = { params: {}, query: {}, body: target };
+  const results = await Promise.allSettled([
+    probe(options, target),
+    ...others.map(async ({ name, api }) => {
+      const result = await call.call(api, 'probeBackupStore', input, {
+        timeoutMs: PROBE_MS + RELAY_MS,
+      });
+      if (result.kind === 'ok') return result.response.warning;
+      if (
+        result.kind === 'rejected' &&
+        result.problem.status === API_ERRORS.storeUnreachable.status
+      )
+        throw new QuorateError(result.problem.code, result.problem.detail);
+      return `manager ${name} did not respond, so it is not known whether that manager can reach the store`;
+    }),
+  ]);
+  const warnings = new Set<string>();
+  for (const result of results) {
+    if (result.status === 'rejected') throw result.reason;
+    if (result.value !== null) warnings.add(result.value);
+  }
+  return [...warnings];
+}
+
+const probe = (options: HandlersOptions, target: Target): Promise<string | null> =>
+  withProbeLimits(options, target, (store) =>
+    probeStore(store, options.config.clusterId, options.random),
+  );
+
+/** Sends each request only once, because a retry of the SDK would hide that a clock is wrong. */
+async function withProbeLimits<Result>(
+  { clock, config, openStore: open = openStore }: HandlersOptions,
+  target: Target,
+  work: (store: ObjectStore) => Promise<Result>,
+): Promise<Result> {
+  const controller = new AbortController();
+  const store = await open(target, target.credentials, {
+    signal: controller.signal,
+    maxAttempts: 1,
+  });
+  const silence = `${store.name} did not respond within ${PROBE_MS / 1000} s. Check the endpoint and the firewall`;
+  const timer = clock.after(PROBE_MS, () =>
+    controller.abort(new QuorateError('storeUnreachable', silence)),
+  );
+  try {
+    return await work(store);
+  } catch (error) {
+    if (!(error instanceof QuorateError)) throw error;
+    throw new QuorateError(
+      error.code,
+      `manager ${config.name} cannot use the store: ${error.message}. Nothing was changed`,
+    );
+  } finally {
+    timer.cancel();
+    store.close();
+  }
+}

@@ -1,0 +1,33 @@
+import type { ObjectStore, StoreOptions } from '../../backups/object-store.js';
+import { openStore } from '../../backups/store.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { BackupStore } from '../../model/backup.js';
+import { QuorateError } from '../../protocol/errors.js';
+
+/** Throws a QuorateError with the code storeNotSet if the cluster has no store. */
+export function requireStore({ access: { backupStore } }: ClusterState): BackupStore {
+  if (backupStore !== undefined) return backupStore;
+  throw new QuorateError(
+    'storeNotSet',
+    'this cluster has no store for backups. Set a store with quorate backup store set s3://BUCKET/PREFIX',
+  );
+}
+
+/** Opens the cluster's store. If the store is read-only for this cluster, every change will be rejected. */
+export async function openClusterStore(
+  state: ClusterState,
+  options: Omit<StoreOptions, 'readOnly'> = {},
+  open = openStore,
+): Promise<ObjectStore> {
+  const store = requireStore(state);
+  if (store.credentials === null)
+    throw new QuorateError(
+      'storeNotSet',
+      'the store for backups has no credentials, because the cluster was restored without its recovery key. Set the AWS_* variables, and run quorate backup store set --update-credentials',
+    );
+  return open(store, store.credentials, { ...options, readOnly: store.isReadOnly });
+}
+
+/** The ids of the clusters of which this cluster is an independent copy: the first, and the latest. */
+export const listOrigins = ({ originId, access }: ClusterState): string[] =>
+  [...new Set([originId, access.copyOf])].filter((id) => id != null);

@@ -1,0 +1,27 @@
+import type { ObjectStore } from '../../src/backups/object-store.js';
+
+/** A bucket for tests in virtual time, which cannot reach a real store. It takes no multipart uploads. */
+export function createMemoryStore(objects: Map<string, Uint8Array>): ObjectStore {
+  const unsupported = () => Promise.reject(new Error('this store takes no multipart uploads'));
+  return {
+    name: 'the store in memory',
+    async *list(prefix) {
+      for (const [key, { length }] of objects)
+        if (key.startsWith(prefix)) yield { key, bytes: length };
+    },
+    async get(key) {
+      const bytes = objects.get(key);
+      if (bytes === undefined) return null;
+      return (async function* () {
+        yield bytes;
+      })();
+    },
+    put: async (key, { bytes }) => void objects.set(key, Buffer.from(bytes)),
+    delete: async (key) => void objects.delete(key),
+    createUpload: unsupported,
+    uploadPart: unsupported,
+    completeUpload: unsupported,
+    abortUploads: unsupported,
+    close() {},
+  };
+}

@@ -1,0 +1,8 @@
+import { skipWithout } from '../../backups/stores.js';
+import t from '../../exact-tap.js';
+import { runClusterStory } from './cluster-story.js';
+
+t.setTimeout(0);
+t.test('a cluster with its backups in Garage', { skip: skipWithout('garage') }, (t) =>
+  runClusterStory(t, 'garage'),
+);

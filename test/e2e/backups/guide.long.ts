@@ -1,0 +1,47 @@
+/** Runs the commands of docs/operations/backup-store.md on a cluster that has no recovery key yet. */
+import { BUCKET, skipWithout, startStore } from '../../backups/stores.js';
+import t from '../../exact-tap.js';
+import { TestCluster } from '../cluster.js';
+import { BLOCKS, Terminal } from '../pages.js';
+
+t.setTimeout(0);
+
+const skip = skipWithout('garage') || skipWithout('age-keygen');
+
+t.test('the commands of the guide work with Garage', { skip }, async (t) => {
+  const { address, env } = await startStore(t, 'garage');
+  const plainText = 'without quorate init, the cluster has no recovery key';
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
+  const terminal = new Terminal(t, { ...env, QUORATE_MANAGERS: cluster.local.addresses.join() });
+  const blocks = BLOCKS.filter(
+    ({ page, language }) => page === 'docs/operations/backup-store.md' && language === 'sh',
+  );
+  const unused = new Set(blocks.map(({ heading }) => heading));
+  const follow = async (heading: string): Promise<string> => {
+    unused.delete(heading);
+    let output = '';
+    for (const { text } of blocks.filter((block) => block.heading === heading))
+      for (const line of text.trim().split('\n'))
+        output += await terminal.run(
+          line
+            .replace('my-bucket', BUCKET)
+            .replace('https://s3.example', address.endpoint)
+            .replace('eu-1', address.region),
+        );
+    return output;
+  };
+  await cluster.client.submit('nobody', null, { id: 'kept' });
+  t.match(await follow('Set the store'), /is in the store\nID +MADE.*\n\S+ .* ago +state /);
+  t.match(
+    await follow('Change the settings'),
+    /every +5m\nkeep +the newest 12, .* 48 hours and 90 days\n[^\n]+\n$/,
+  );
+  t.match(await follow('Watch the backups'), /is complete, and the key opens it/);
+  t.match(await follow('Decrypt a backup with age'), /It holds 1 task not finished/);
+  await cluster.stop();
+  t.match(
+    await follow('Restore from the store'),
+    /It holds 1 task not finished.*begins when its manager starts/s,
+  );
+  t.same([...unused], []);
+});

@@ -1,0 +1,61 @@
+import { buffer } from 'node:stream/consumers';
+import { decrypt, encrypt } from '../../../src/backups/age.js';
+import {
+  parseRecoveryKeys,
+  toAgeIdentity,
+  toPublicKey,
+  toRecipient,
+} from '../../../src/backups/keys.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import t from '../../exact-tap.js';
+
+const { text, publicKey } = createRecoveryKey();
+const [RECIPIENT, IDENTITY] = [toRecipient(publicKey), toAgeIdentity(text)];
+const CHUNK = Buffer.alloc(64 << 10, 'x');
+
+async function* from(...chunks: Uint8Array[]): AsyncIterable<Uint8Array> {
+  yield* chunks;
+}
+
+t.test('an age identity serves as the recovery key from which it was exported', async (t) => {
+  t.same(parseRecoveryKeys(`# public key: ${RECIPIENT}\r\n${IDENTITY}\r\n\n${text}\n`), [
+    text,
+    text,
+  ]);
+  t.equal(toPublicKey(IDENTITY), publicKey);
+  for (const wrong of ['', RECIPIENT, text.slice(0, -2), IDENTITY.slice(0, -1)])
+    t.throws(() => parseRecoveryKeys(wrong), { code: 'recoveryKeyWrong' });
+});
+
+t.test('a ciphertext that is cut off between two chunks is rejected', async (t) => {
+  const encrypted = await buffer(encrypt(from(CHUNK, CHUNK, CHUNK), RECIPIENT));
+  const cut = encrypted.subarray(0, -(CHUNK.length + 16));
+  await t.rejects(buffer(decrypt(from(cut), IDENTITY)), { name: 'AgeError' });
+});
+
+t.test(
+  'a slow reader holds the source back, and a reader that stops ends the source',
+  async (t) => {
+    let [producedBytes, consumedBytes, maxAheadBytes] = [0, 0, 0];
+    let onEnd = (): void => {};
+    const ended = new Promise<void>((resolve) => {
+      onEnd = resolve;
+    });
+    async function* endless(): AsyncIterable<Uint8Array> {
+      try {
+        for (; ; producedBytes += CHUNK.length) yield CHUNK;
+      } finally {
+        onEnd();
+      }
+    }
+    for await (const chunk of encrypt(endless(), RECIPIENT)) {
+      consumedBytes += chunk.byteLength;
+      maxAheadBytes = Math.max(maxAheadBytes, producedBytes - consumedBytes);
+      if (consumedBytes > 4 << 20) break;
+      // Another thread's whole run makes this reader much slower than the cipher.
+      if (consumedBytes < 1000) await buffer(encrypt(from(CHUNK), RECIPIENT));
+    }
+    await ended;
+    t.ok(maxAheadBytes < 2 << 20, `the source was at most ${maxAheadBytes} bytes ahead`);
+  },
+);

@@ -1,0 +1,81 @@
+import { chooseBackup, listBackups } from '../../../src/backups/catalog.js';
+import { createBackupName, toKey } from '../../../src/backups/layout.js';
+import { prune } from '../../../src/backups/retention.js';
+import { DEFAULT_RETENTION } from '../../../src/model/backup.js';
+import { systemRandom } from '../../../src/shared/random.js';
+import { createMemoryStore } from '../../backups/memory-store.js';
+import t from '../../exact-tap.js';
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+const START = Date.UTC(2027, 0, 1);
+
+function createBucket() {
+  const objects = new Map<string, Uint8Array>();
+  const store = createMemoryStore(objects);
+  let revision = 0;
+  const put = (atMs: number, timeline = '1.a') => {
+    const name = createBackupName(
+      { clusterId: 'c', timeline, volume: null },
+      ++revision,
+      atMs,
+      systemRandom,
+    );
+    for (const kind of ['age', 'json'] as const) objects.set(toKey(name, kind), Buffer.from('x'));
+    return name;
+  };
+  const backUp = (atMs: number) => prune(store, put(atMs), DEFAULT_RETENTION);
+  const listTimes = async () => (await listBackups(store)).map(({ createdAt }) => createdAt);
+  return { store, put, backUp, listTimes };
+}
+
+/** Makes a backup every 15 minutes for 40 days, the last at 23:45. */
+async function fill() {
+  const bucket = createBucket();
+  const lastAt = START + 40 * DAY_MS - HOUR_MS / 4;
+  for (let atMs = START; atMs < lastAt; atMs += HOUR_MS / 4) bucket.put(atMs);
+  await bucket.backUp(lastAt);
+  return { ...bucket, lastAt };
+}
+
+t.test('the newest 12 backups are kept, and one for each of 48 hours and 30 days', async (t) => {
+  const { listTimes, lastAt } = await fill();
+  const every = (stepMs: number, count: number) =>
+    Array.from({ length: count }, (_, index) => lastAt - index * stepMs);
+  const expected = new Set([
+    ...every(HOUR_MS / 4, 12),
+    ...every(HOUR_MS, 48),
+    ...every(DAY_MS, 30),
+  ]);
+  t.same(await listTimes(), [...expected]);
+});
+
+t.test('a long outage or a wrong clock expires no more than any other new day', async (t) => {
+  for (const jumpMs of [HOUR_MS, 400 * DAY_MS, -400 * DAY_MS]) {
+    const { backUp, listTimes, lastAt } = await fill();
+    t.equal(await backUp(lastAt + jumpMs), 3, 'one of the newest, one hour and one day');
+    t.equal((await listTimes())[0], lastAt + jumpMs);
+  }
+});
+
+t.test(
+  'the newest backup is that of the latest timeline and revision, whatever the clocks said',
+  async (t) => {
+    const { store, put } = createBucket();
+    put(START + 400 * DAY_MS, '9.a');
+    const corrected = put(START, '9.a');
+    t.equal(chooseBackup(await listBackups(store)).id, corrected.id);
+    const restored = put(START - DAY_MS, '10.b');
+    put(START + DAY_MS, '9.a');
+    t.equal(chooseBackup(await listBackups(store)).id, restored.id);
+  },
+);
+
+t.test('a former leader that prunes late leaves the backups of its successor alone', async (t) => {
+  const { store, put, listTimes } = createBucket();
+  put(START);
+  const late = put(START + 1000);
+  put(START + 2000);
+  await prune(store, late, { last: 1, hourly: 0, daily: 0 });
+  t.same(await listTimes(), [START + 2000, START + 1000]);
+});

@@ -214,6 +214,19 @@ export interface ReopenedStore {
   readonly writtenAt: WallTime;
 }
 
+/** The last part of a log that an earlier process of the worker has stored. */
+export interface StoredEnd {
+  readonly parts: readonly {
+    readonly stream: OutputStream;
+    readonly bytes: Buffer;
+    readonly time: WallTime | null;
+  }[];
+  /** Whether the parts begin with the first byte of the output. */
+  readonly isWhole: boolean;
+  /** The time of the last write. */
+  readonly writtenAt: WallTime;
+}
+
 /** Receives the output of an attempt as it arrives, after its secrets were masked. */
 export interface OutputCopy {
   /** `position` is that of the chunk in the whole output. The chunk is valid only during the call. */
@@ -236,7 +249,7 @@ export const PAGE_BYTES = 64 << 10;
  * is too slow misses a part, but never slows down the attempt.
  */
 export class AttemptOutput {
-  readonly #ring = new OutputRing(OUTPUT_BYTES);
+  #ring = new OutputRing(OUTPUT_BYTES);
   #assignment: Assignment | null;
   readonly #logStore: OutputStoreFactory | null;
   #store: OutputStore | null = null;
@@ -245,6 +258,9 @@ export class AttemptOutput {
   #readers: Set<() => void> | null = null;
   #finished = false;
   #masked: Readonly<Record<OutputStream, StreamFilter>> | null = null;
+  #mask: { stream(): StreamFilter } | null = null;
+  /** For each stream, the bytes that the next writes will repeat. */
+  #repeated: Map<OutputStream, Uint8Array> | null = null;
   readonly #clock: Clock | null;
   #copy: OutputCopy | null = null;
   /** Whether the last line of each stream still lacks its line feed. */
@@ -281,21 +297,68 @@ export class AttemptOutput {
   }
 
   /**
-   * Continues the log that an earlier process of the worker has stored. Returns the time of its
-   * last write, or null if there is none or this process has written already.
+   * Continues the log that an earlier process of the worker has stored. Resolves with the end of
+   * that log, or with null if there is none or this process has written already. Never rejects.
    */
-  resumeStored(): WallTime | null {
+  async resumeStored(): Promise<StoredEnd | null> {
     if (this.#assignment === null || this.total > 0) return null;
     const reopened = this.#logStore?.reopen(this.#assignment) ?? null;
     if (reopened === null) return null;
-    this.#store = reopened.store;
-    this.#ring.skipTo(reopened.store.total);
-    return reopened.writtenAt;
+    const { store, writtenAt } = reopened;
+    const { total } = store;
+    this.#store = store;
+    this.#ring.skipTo(total);
+    const parts = await readEnd(store);
+    const from = parts.reduce((position, { bytes }) => position - bytes.length, total);
+    if (this.total === total && !this.#finished) {
+      // The attempt's result has the end of the output, no matter which process has stored it.
+      this.#ring = new OutputRing(OUTPUT_BYTES);
+      this.#ring.skipTo(from);
+      for (const { stream, bytes, time } of parts) {
+        this.#ring.write(stream, bytes, time);
+        this.#noteLineEnd(stream, bytes);
+      }
+    }
+    return { parts, isWhole: from === 0, writtenAt };
+  }
+
+  /** Forgets the output so far, because the caller will write all of it again. */
+  discard(): void {
+    if (this.#finished) return;
+    this.#ring = new OutputRing(OUTPUT_BYTES);
+    this.#store = null;
+    this.#isInStdoutLine = this.#isInStderrLine = false;
+    this.#openStore();
+  }
+
+  /** The next writes to this stream begin with these bytes, which the output has already. */
+  skipRepeated(stream: OutputStream, bytes: Uint8Array): void {
+    this.#repeated ??= new Map();
+    this.#repeated.set(stream, bytes);
+  }
+
+  /** This happens after masking, so that a secret that the repeated bytes cut in two is masked. */
+  #dropRepeated(stream: OutputStream, chunk: Uint8Array): Uint8Array {
+    const repeated = this.#repeated?.get(stream);
+    if (repeated === undefined) return chunk;
+    let length = 0;
+    while (length < chunk.length && chunk[length] === repeated[length]) length++;
+    if (length === chunk.length) this.#repeated?.set(stream, repeated.subarray(length));
+    else this.#repeated?.delete(stream);
+    return chunk.subarray(length);
+  }
+
+  /** Returns a whole line as it would be stored. */
+  toMasked(line: Buffer): Buffer {
+    const filter = this.#mask?.stream();
+    return filter === undefined ? line : Buffer.concat([filter.write(line), filter.end()]);
   }
 
   /** From now on, secrets in the output are replaced. */
   mask(mask: { readonly isEmpty: boolean; stream(): StreamFilter }): void {
-    if (!mask.isEmpty) this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
+    if (mask.isEmpty) return;
+    this.#mask = mask;
+    this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
   /** From now on, the output is also given to `copy`. */
@@ -305,11 +368,8 @@ export class AttemptOutput {
 
   /** Copies the chunk. `writtenAt` is for output that is read late, from the log of an engine. */
   write(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
-    this.#append(
-      stream,
-      this.#masked === null ? chunk : this.#masked[stream].write(chunk),
-      writtenAt,
-    );
+    const masked = this.#masked === null ? chunk : this.#masked[stream].write(chunk);
+    this.#append(stream, this.#dropRepeated(stream, masked), writtenAt);
   }
 
   /** Writes the bytes that were held back as a possible prefix of a secret. */
@@ -337,10 +397,14 @@ export class AttemptOutput {
       this.#keep(stream, chunk.subarray(0, lineEnd), lastTime);
       this.#keep(stream, chunk.subarray(lineEnd), time);
     } else this.#keep(stream, chunk, time);
+    this.#noteLineEnd(stream, chunk);
+    this.#wake();
+  }
+
+  #noteLineEnd(stream: OutputStream, chunk: Uint8Array): void {
     const isOpen = chunk[chunk.length - 1] !== LINE_FEED;
     if (stream === 'stdout') this.#isInStdoutLine = isOpen;
     else this.#isInStderrLine = isOpen;
-    this.#wake();
   }
 
   #keep(stream: OutputStream, chunk: Uint8Array, time: WallTime | null): void {
@@ -382,7 +446,7 @@ export class AttemptOutput {
     this.#wake();
     // The output outlives its attempt, and must not keep the input and secrets alive. A timer does
     // that too, through the asynchronous context of the handler that has started it.
-    this.#assignment = this.#masked = this.#readers = this.#copy = null;
+    this.#assignment = this.#mask = this.#masked = this.#readers = this.#copy = null;
     this.#persistTimer = undefined;
   }
 
@@ -441,6 +505,22 @@ export class AttemptOutput {
   #wake(): void {
     if (this.#readers !== null) for (const done of [...this.#readers]) done();
   }
+}
+
+/** Reads up to the last OUTPUT_BYTES of a store. Returns nothing if its very end cannot be read. */
+async function readEnd(store: OutputStore): Promise<StoredEnd['parts']> {
+  const { total } = store;
+  let parts: StoredEnd['parts'] = [];
+  for (let position = Math.max(0, total - OUTPUT_BYTES); position < total; ) {
+    const chunk = await store.read(position).catch(() => null);
+    if (chunk === null || chunk.bytes.length === 0) return [];
+    const added = [...splitOutput(chunk.bytes, chunk.segments, chunk.marks)].map(
+      ({ stream, bytes, time }) => ({ stream, bytes: Buffer.from(bytes), time }),
+    );
+    parts = chunk.from === position ? [...parts, ...added] : added;
+    position = chunk.from + chunk.bytes.length;
+  }
+  return parts;
 }
 
 /** Copies the output so far into a new store. */

@@ -163,8 +163,11 @@ export function toMemoryFigures(usedBytes: number, stat: { readonly [name: strin
   return { memoryBytes, anonymousBytes: Math.max(0, memoryBytes - cachedBytes) };
 }
 
-/** Measures a group of the memory controller. Returns null if it cannot be read. */
-export function measureGroup(version: 1 | 2, group: string): ResourceSample | null {
+/**
+ * Measures a group of the memory controller. Returns null if it cannot be read. A caller that knows
+ * the group's processor time from another controller passes it as `cpuMs`.
+ */
+export function measureGroup(version: 1 | 2, group: string, cpuMs?: number): ResourceSample | null {
   const readTable = (file: string): Record<string, number> =>
     Object.fromEntries(
       Array.from(
@@ -175,7 +178,9 @@ export function measureGroup(version: 1 | 2, group: string): ResourceSample | nu
   const used = tryReadFile(join(group, version === 1 ? 'memory.usage_in_bytes' : 'memory.current'));
   if (used === null) return null;
   return {
-    cpuMs: version === 1 ? sumCpuMs(group) : (readTable('cpu.stat')['usage_usec'] ?? 0) / 1000,
+    cpuMs:
+      cpuMs ??
+      (version === 1 ? sumCpuMs(group) : (readTable('cpu.stat')['usage_usec'] ?? 0) / 1000),
     ...toMemoryFigures(Number(used), readTable('memory.stat')),
   };
 }

@@ -59,7 +59,7 @@ export class TaskLogs {
   begin(assignment: Assignment): AttemptOutput {
     const output = new AttemptOutput(assignment, this.#logStore, this.#clock);
     if (this.printer !== null) {
-      // An adopted container's output is read again from its beginning.
+      // An adopted container's output may be read again from its beginning.
       const earlier = this.#logStore?.find(assignment.taskId, assignment.epoch);
       output.copyTo(this.printer.open(assignment, earlier?.total ?? 0));
     }

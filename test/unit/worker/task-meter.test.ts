@@ -1,8 +1,10 @@
 /** How a worker measures its tasks. The real control groups and engines are in e2e/containers/usage.test.ts. */
+
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { MetricsPage } from '../../../src/metrics/page.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { toContainerGroup } from '../../../src/worker/executors/docker/container-meter.js';
 import { measureGroup, type ResourceSample } from '../../../src/worker/resources/cgroups.js';
 import { TaskMeter } from '../../../src/worker/task/task-meter.js';
 import { addTaskMetrics } from '../../../src/worker/task-metrics.js';
@@ -104,4 +106,15 @@ t.test('metrics sum up by service or queue', async (t) => {
     'unmeasured{queue="web"} 0',
     'unmeasured{queue="default"} 1',
   ]);
+});
+
+t.test("a container's control group is the outermost group with its id", async (t) => {
+  const find = (directory: string) =>
+    toContainerGroup({ version: 2, mount: '/cg', directory }, 'abc')?.directory ?? null;
+  t.equal(find('/cg/docker/abc'), '/cg/docker/abc');
+  t.equal(
+    find('/cg/system.slice/docker-abc.scope/init.scope'),
+    '/cg/system.slice/docker-abc.scope',
+  );
+  t.equal(find('/cg/user.slice'), null);
 });

@@ -25,6 +25,7 @@ import { succeedWith } from '../value-file.js';
 import { exclusiveUnsupported } from '../watchdog.js';
 import { type ContainerState, DockerApiError, DockerUnavailableError } from './client.js';
 import { startContainerCommand } from './command.js';
+import { ContainerMeter } from './container-meter.js';
 import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
 import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
@@ -92,6 +93,7 @@ export class ContainerAttempt implements RunningAttempt {
   #survivorId: string | null = null;
   #resultVariables: Record<string, string> = {};
   #lateMounts: LateMounts | null = null;
+  #meter: ContainerMeter | null = null;
   #pulled = false;
   #logConfig: object = LOG_CONFIG;
   #isGuarded = false;
@@ -184,7 +186,8 @@ export class ContainerAttempt implements RunningAttempt {
 
   measure(): Promise<ResourceSample | null> | undefined {
     if (this.#id === null || !this.#hasStarted || this.#exited) return undefined;
-    return this.#context.docker.measure(this.#id);
+    this.#meter ??= new ContainerMeter(this.#context.docker, this.#id);
+    return this.#meter.measure();
   }
 
   leftover(): Promise<void> | null {

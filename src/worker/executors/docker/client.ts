@@ -149,6 +149,8 @@ export interface LogRange {
   readonly follow?: boolean;
   readonly since?: WallTime;
   readonly until?: WallTime;
+  /** Only so many lines from the end. Each part of a long line counts as one line. */
+  readonly tail?: number;
 }
 
 export interface PullEvent {
@@ -550,9 +552,15 @@ export class DockerClient {
    * Streams the log as frames. Each frame holds a timestamp, a space, and all or part of a line.
    */
   logs(id: string, range: LogRange, signal: AbortSignal): Promise<Readable> {
-    const { follow = false, since, until } = range;
+    const { follow = false, since, until, tail = 'all' } = range;
     const toSeconds = (wallMs = 0): string => (wallMs === 0 ? '0' : (wallMs / 1000).toFixed(3));
-    const query = { follow, timestamps: true, since: toSeconds(since), until: toSeconds(until) };
+    const query = {
+      follow,
+      tail,
+      timestamps: true,
+      since: toSeconds(since),
+      until: toSeconds(until),
+    };
     return this.#openOutput('GET', `/containers/${id}/logs`, query, signal);
   }
 

@@ -2,9 +2,16 @@ import { access, constants, stat } from 'node:fs/promises';
 import { pause } from '../../../client/retry.js';
 import type { WallTime } from '../../../model/time.js';
 import type { Clock } from '../../../shared/clock.js';
-import type { AttemptOutput } from '../output.js';
+import type { AttemptOutput, StoredEnd } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';
-import { type LogLine, type OutputFrame, readFrames } from './log-frames.js';
+import { LogContinuation } from './log-continuation.js';
+import {
+  LINE_PART_BYTES,
+  type LogLine,
+  type OutputFrame,
+  parseLogFrame,
+  readFrames,
+} from './log-frames.js';
 import { readPodmanLog } from './podman-log.js';
 
 /** The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data. */
@@ -18,8 +25,6 @@ export const FALLBACK_LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '3
 const MAX_UNROTATED_BYTES = 15e6;
 /** An upper bound for what the driver stores with each line. */
 const LINE_OVERHEAD_BYTES = 32;
-/** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
-const LINE_PART_BYTES = 16_384;
 const LOG_POLL_MS = 200;
 const LINE_FEED = Buffer.from('\n');
 
@@ -49,6 +54,8 @@ export class ContainerOutput {
   /** Streams whose log so far ends with a long line, whose line feed Docker may have dropped. */
   readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
   #isAtGap = false;
+  /** The end of the log that an earlier process has stored, while that log is being taken over. */
+  #stored: Promise<StoredEnd | null> | null = null;
 
   constructor(docker: DockerClient, output: AttemptOutput, clock: Clock) {
     this.#docker = docker;
@@ -108,17 +115,46 @@ export class ContainerOutput {
   async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
     if (this.#copiedUntil !== null)
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
+    this.#stored ??= this.#output.resumeStored();
+    const stored = await this.#stored;
+    if (stored !== null && (await this.#continueStored(id, stored, signal))) return;
+    const isWhole = !isPartial && (await this.#readWholeLog(id, 'check', signal));
+    if (isWhole && stored !== null) this.#output.discard();
+    else this.#copiedUntil ??= stored?.writtenAt ?? null;
+    this.#stored = Promise.resolve(null);
     const isComplete =
-      !isPartial &&
-      (await this.#readWholeLog(id, 'check', signal)) &&
+      isWhole &&
       (await this.#readWholeLog(id, 'follow', signal)) &&
       // Read the log once more, because following it can miss the last lines before the exit.
       (await this.#readWholeLog(id, 'copy', signal));
     if (isComplete && this.#lacksLineFeed.size > 0)
       this.markGap("the engine's log does not show whether the last line ended with a line feed");
     if (isComplete) return;
-    this.#copiedUntil ??= this.#output.resumeStored();
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
+  }
+
+  /**
+   * Resolves with true at the container's exit, or with false if the stored log cannot be continued
+   * exactly. Podman's API is not exact enough for that (podman-log.ts).
+   */
+  async #continueStored(id: string, stored: StoredEnd, signal: AbortSignal): Promise<boolean> {
+    if (await this.#docker.isPodman()) return false;
+    const givenUp = new AbortController();
+    const continuation = new LogContinuation({
+      docker: this.#docker,
+      id,
+      output: this.#output,
+      clock: this.#clock,
+      signal: AbortSignal.any([signal, givenUp.signal]),
+      markGap: (reason) => this.markGap(reason),
+      copy: (line) => {
+        this.frames++;
+        this.#stored = null;
+        // The lines have their times from two sources, and the stored times must stay in order.
+        this.#copy(line, Math.max(line.loggedAt, this.#copiedUntil ?? 0));
+      },
+    });
+    return continuation.run(stored).finally(() => givenUp.abort());
   }
 
   /** Returns null if Podman's file cannot be read, or does not begin with the container's start. */
@@ -206,10 +242,7 @@ export class ContainerOutput {
     this.#lacksLineFeed.clear();
     for await (const frame of readFrames(await this.#docker.logs(id, range, signal))) {
       this.frames++;
-      const { stream } = frame;
-      const space = frame.bytes.indexOf(' ');
-      const loggedAt = Date.parse(frame.bytes.toString('latin1', 0, space));
-      const bytes = frame.bytes.subarray(space + 1);
+      const { stream, bytes, loggedAt } = parseLogFrame(frame);
       if (this.#lacksLineFeed.delete(stream)) yield { stream, bytes: LINE_FEED, loggedAt };
       const isOpen = bytes.at(-1) !== LINE_FEED[0];
       if (inLongLine[stream] && isOpen && bytes.length < LINE_PART_BYTES)

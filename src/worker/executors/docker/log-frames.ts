@@ -5,6 +5,9 @@ const HEADER_BYTES = 8;
 /** Frames have at most 32 KiB. A much longer one means that the stream is corrupt. */
 const MAX_FRAME_BYTES = 1 << 20;
 
+/** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
+export const LINE_PART_BYTES = 16_384;
+
 export interface OutputFrame {
   readonly stream: OutputStream;
   readonly bytes: Buffer;
@@ -13,6 +16,13 @@ export interface OutputFrame {
 /** A line of the engine's log, or a part of one. */
 export interface LogLine extends OutputFrame {
   readonly loggedAt: WallTime;
+}
+
+/** A frame of the engine's log begins with a time and a space. */
+export function parseLogFrame({ stream, bytes }: OutputFrame): LogLine {
+  const space = bytes.indexOf(' ');
+  const loggedAt = Date.parse(bytes.toString('latin1', 0, space));
+  return { stream, bytes: bytes.subarray(space + 1), loggedAt };
 }
 
 /**

@@ -358,7 +358,8 @@ export class ApplicationNetworks {
       Labels: { [APPLICATION_LABEL]: application },
     };
     const probe = `${name}-${hash(this.#worker.nodeId).slice(0, 8)}`;
-    await docker.createNetwork({ ...common, Name: probe });
+    // PERF: an internal network needs fewer firewall rules, which halves Docker's work for it.
+    await docker.createNetwork({ ...common, Name: probe, Internal: !this.#isPodman });
     const Subnet = await this.#findSubnet(probe);
     await docker.removeNetwork(probe);
     if (Subnet === undefined) return;

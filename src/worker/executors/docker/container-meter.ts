@@ -1,0 +1,61 @@
+import { join } from 'node:path';
+import {
+  type CgroupPath,
+  findCgroupOf,
+  measureGroup,
+  type ResourceSample,
+  tryReadFile,
+} from '../../resources/cgroups.js';
+import type { DockerClient } from './client.js';
+
+/** Version 1 counts processor time in a separate group. In version 2, both are the same group. */
+interface ContainerGroups {
+  readonly memory: CgroupPath;
+  readonly accounting: CgroupPath;
+}
+
+/**
+ * Measures the CPU and memory of one running container. The engine's statistics come from the
+ * container's control group, and reading that group directly costs a small part of a call to the
+ * engine. The engine is asked only if the worker cannot see the group, for example because the
+ * worker runs in a container itself.
+ */
+export class ContainerMeter {
+  readonly #docker: Pick<DockerClient, 'inspect' | 'measure'>;
+  readonly #id: string;
+  /** Undefined until the engine has named the container's process, and null if it is not visible. */
+  #groups: ContainerGroups | null | undefined;
+
+  constructor(docker: Pick<DockerClient, 'inspect' | 'measure'>, id: string) {
+    this.#docker = docker;
+    this.#id = id;
+  }
+
+  /** Resolves with null if there are no figures. Rejects with the engine's errors. */
+  async measure(): Promise<ResourceSample | null> {
+    if (this.#groups === undefined) {
+      const { Pid = 0 } = (await this.#docker.inspect(this.#id)).State;
+      const memory = toContainerGroup(findCgroupOf(Pid, 'memory'), this.#id);
+      const accounting = toContainerGroup(findCgroupOf(Pid, 'cpuacct'), this.#id);
+      this.#groups = memory && accounting && { memory, accounting };
+    }
+    return (this.#groups && readGroups(this.#groups)) ?? this.#docker.measure(this.#id);
+  }
+}
+
+/**
+ * Returns the outermost group that is named after the container, because a container may move its
+ * first process into a subgroup, as systemd does. Returns null if no group has that name: a worker
+ * in a container of its own sees other processes under the ids that the engine reports.
+ */
+export function toContainerGroup(group: CgroupPath | null, id: string): CgroupPath | null {
+  const names = group?.directory.split('/') ?? [];
+  const depth = names.findIndex((name) => name.includes(id)) + 1;
+  return group && depth > 0 ? { ...group, directory: names.slice(0, depth).join('/') } : null;
+}
+
+function readGroups({ memory, accounting }: ContainerGroups): ResourceSample | null {
+  if (memory.version === 2) return measureGroup(2, memory.directory);
+  const nanoseconds = tryReadFile(join(accounting.directory, 'cpuacct.usage'));
+  return nanoseconds === null ? null : measureGroup(1, memory.directory, Number(nanoseconds) / 1e6);
+}

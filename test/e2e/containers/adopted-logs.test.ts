@@ -1,0 +1,219 @@
+/** The logs and figures of containers, read from a real Docker without a cluster around it. */
+import { existsSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { systemClock } from '../../../src/shared/clock.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.js';
+import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.js';
+import {
+  ContainerOutput,
+  LOG_CONFIG,
+} from '../../../src/worker/executors/docker/container-output.js';
+import { SecretMask } from '../../../src/worker/executors/mask.js';
+import type { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
+import { TaskLogs } from '../../../src/worker/task/logs.js';
+import t from '../../exact-tap.js';
+import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { temporary, waitFor } from '../cluster.js';
+
+t.setTimeout(0);
+const skip = PrivateEngine.missing('docker') ?? false;
+const ASSIGNMENT = {
+  ...RUN_OPTIONS,
+  taskId: 'task',
+  epoch: 1,
+  attempt: 1,
+  logRetention: 60_000,
+  run: { type: 'container', image: IMAGE },
+} as const;
+
+/** Notes whether a log was read from its beginning. */
+class WatchedClient extends DockerClient {
+  hasReadWholeLog = false;
+
+  override logs(id: string, range: LogRange, signal: AbortSignal) {
+    this.hasReadWholeLog ||= range.tail === undefined && range.since === undefined;
+    return super.logs(id, range, signal);
+  }
+}
+
+/** A container that runs the scripts that a test gives it, and the worker that copies its output. */
+class Subject {
+  readonly docker: WatchedClient;
+  readonly #folder: string;
+  id = '';
+  #worker!: { logs: TaskLogs; output: AttemptOutput; copier: ContainerOutput };
+  #copied: Promise<void> = Promise.resolve();
+
+  constructor(engine: PrivateEngine, folder: string) {
+    this.docker = new WatchedClient(engine.socket);
+    this.#folder = mkdtempSync(join(folder, 'subject-'));
+  }
+
+  async start(logConfig: object = LOG_CONFIG): Promise<this> {
+    this.id = await this.docker.create('', {
+      Image: IMAGE,
+      WorkingDir: '/in',
+      Cmd: ['sh', '-c', 'while :; do if [ -e next ]; then . ./next; rm next; fi; sleep 0.1; done'],
+      HostConfig: { NetworkMode: 'none', Binds: [`${this.#folder}:/in`], LogConfig: logConfig },
+    });
+    this.#copied = (await this.#startWorker().attach(this.id)).copied;
+    await this.docker.start(this.id);
+    return this;
+  }
+
+  #startWorker(): ContainerOutput {
+    const logs = new TaskLogs(systemClock, silentLogger);
+    logs.storeIn(join(this.#folder, 'logs'));
+    const output = logs.begin(ASSIGNMENT);
+    output.mask(new SecretMask({ PASSWORD: 'swordfish' }));
+    this.#worker = { logs, output, copier: new ContainerOutput(this.docker, output, systemClock) };
+    return this.#worker.copier;
+  }
+
+  stopWorker(): void {
+    this.#worker.copier.close();
+    this.#worker.logs.end(ASSIGNMENT, false);
+    this.#worker.logs.close();
+  }
+
+  restartWorker(): void {
+    this.docker.hasReadWholeLog = false;
+    this.#copied = this.#startWorker().resume(this.id);
+  }
+
+  #send(script: string): void {
+    writeFileSync(join(this.#folder, 'draft'), script);
+    renameSync(join(this.#folder, 'draft'), join(this.#folder, 'next'));
+  }
+
+  async run(script: string): Promise<void> {
+    this.#send(script);
+    await waitFor(script, () => !existsSync(join(this.#folder, 'next')));
+  }
+
+  async waitForText(text: string): Promise<void> {
+    await waitFor(text, async () => (await this.#read()).stdout.includes(text));
+  }
+
+  /** Lets the container exit, and returns the stored log and the output of the result. */
+  async finish(script = '') {
+    this.#send(`${script}\nexit`);
+    await this.docker.wait(this.id);
+    await this.#copied;
+    const all = { ...(await this.#read()), result: this.#worker.output.result().output };
+    this.stopWorker();
+    this.docker.close();
+    return all;
+  }
+
+  async #read() {
+    const log = { stdout: '', stderr: '' };
+    const { output } = this.#worker;
+    for (let from = 0; from < output.total; ) {
+      const page = await output.read(from, 0, systemClock);
+      let offset = 0;
+      const { length } = page.output;
+      for (const [index, bytes] of (page.outputSegments.length > 0
+        ? page.outputSegments
+        : [length]
+      ).entries()) {
+        log[index % 2 === 0 ? 'stdout' : 'stderr'] += page.output.slice(offset, offset + bytes);
+        offset += bytes;
+      }
+      from = page.to;
+    }
+    return log;
+  }
+}
+
+const count = (to: number): string => Array.from({ length: to }, (_, at) => `${at + 1}\n`).join('');
+
+t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
+  const engine = await PrivateEngine.start({ kind: 'docker' });
+  t.teardown(() => engine.close());
+  const folder = temporary(t);
+  const start = (logConfig?: object) => new Subject(engine, folder).start(logConfig);
+
+  await t.test('no line is lost or repeated while a program keeps writing', async (t) => {
+    const check = async (name: string, line: string, expect: (lines: number) => string) => {
+      const subject = await start();
+      const loop = `n=0; until [ -e stop ]; do n=$((n+1)); echo ${line}; echo ${line} >&2; sleep 0.02; done`;
+      await subject.run(`echo first; (${loop}; echo $n) &`);
+      await subject.waitForText('first');
+      for (const round of ['a', 'b']) {
+        await subject.run('sleep 0.3');
+        subject.stopWorker();
+        await subject.run('sleep 0.3');
+        subject.restartWorker();
+        await subject.run(`echo ${round}${round}`);
+        await subject.waitForText(round + round);
+      }
+      const { stdout, stderr } = await subject.finish('touch stop; wait');
+      const lines = Number(stdout.trimEnd().split('\n').at(-1));
+      t.equal(stderr, expect(lines), name);
+      t.equal(stdout.replace('aa\n', '').replace('bb\n', ''), `first\n${expect(lines)}${lines}\n`);
+    };
+    await Promise.all([
+      check('numbered lines', '$n', count),
+      check('equal lines', 'equal', (lines) => 'equal\n'.repeat(lines)),
+    ]);
+  });
+
+  /** On a stalled machine the worker falls back on the whole log, so the story is told again. */
+  const tellUntilContinued = async (story: () => Promise<Subject>, ending: string) => {
+    for (let tries = 0; tries < 5; tries++) {
+      const subject = await story();
+      const log = await subject.finish(ending);
+      if (!subject.docker.hasReadWholeLog) return log;
+    }
+    throw new Error('the worker always read the whole log');
+  };
+
+  await t.test('a rotated log is continued, also within lines and secrets', async (t) => {
+    const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
+    const { stdout, stderr, result } = await tellUntilContinued(async () => {
+      const subject = await start(small);
+      await subject.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
+      await subject.waitForText('half of');
+      subject.stopWorker();
+      await subject.run('echo rdfish; seq 300; printf "begun " >&2');
+      subject.restartWorker();
+      await subject.waitForText('***\n1\n');
+      return subject;
+    }, 'echo and ended >&2; printf last');
+    t.ok(stdout.startsWith(count(10_000)), 'the stored lines stay');
+    t.equal(stdout.slice(count(10_000).length), `is ***\nhalf of swo***\n${count(300)}last`);
+    t.equal(stderr, 'begun and ended\n');
+    t.match(result, /^10000$/m, 'the result has output from before the restart');
+  });
+
+  await t.test("a control group gives the same figures as the engine's statistics", async (t) => {
+    const subject = await start();
+    const { docker, id } = subject;
+    await subject.run('big=$(seq 500000); seq 500000 > /tmp/cached');
+    engine.docker('pause', id);
+    const hidden = await new ContainerMeter(docker, id).measure();
+    t.ok((hidden?.cpuMs ?? 0) > 0, 'the engine answers for a process in another namespace');
+    const Pid = Number(
+      readdirSync('/proc').find((pid) => tryReadFile(`/proc/${pid}/cgroup`)?.includes(id)),
+    );
+    const visible = new ContainerMeter(
+      {
+        inspect: () => docker.inspect(id).then((all) => ({ ...all, State: { ...all.State, Pid } })),
+        measure: () => Promise.reject(new Error('the engine was asked')),
+      },
+      id,
+    );
+    // The kernel updates its memory counters in batches, so two readings can differ for a moment.
+    await waitFor('equal figures', async () => {
+      const [ours, theirs] = [await visible.measure(), await docker.measure(id)];
+      return ours !== null && JSON.stringify(ours) === JSON.stringify(theirs);
+    });
+    t.pass('all figures are equal');
+    engine.docker('unpause', id);
+    await subject.finish();
+  });
+});

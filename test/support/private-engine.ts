@@ -302,20 +302,19 @@ export class PrivateEngine {
     rmSync(this.folder, { recursive: true, force: true, maxRetries: 20, retryDelay: 100 });
   }
 
+  /** The first process of its namespaces, as this process numbers it. */
+  get initPid(): number {
+    const { pid } = this.#home;
+    return Number.parseInt(readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8'), 10);
+  }
+
+  /** The arguments with which `nsenter` runs a command beside the engine, as on the same machine. */
+  toInside(command: readonly string[]): string[] {
+    return ['--target', String(this.initPid), '--net', '--pid', '--mount', '--', ...command];
+  }
+
   async #inside(command: readonly string[]): Promise<void> {
-    const [home] = readFileSync(
-      `/proc/${this.#home.pid}/task/${this.#home.pid}/children`,
-      'utf8',
-    ).split(' ');
-    await run('nsenter', [
-      '--target',
-      home as string,
-      '--net',
-      '--pid',
-      '--mount',
-      '--',
-      ...command,
-    ]);
+    await run('nsenter', this.toInside(command));
   }
 
   addImage(): void {

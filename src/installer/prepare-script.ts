@@ -23,6 +23,8 @@ rm -f ${PREPARE_REBOOT}; cat ${SCHEDULED} >${PREPARE_BOOT} 2>/dev/null || true
 trap : HUP TERM PIPE; code=0
 # The log lets the script finish if the connection is lost. A daemon must not inherit the lock.
 ${ROOT}/prepare </dev/null >${ROOT}/prepare.log 2>&1 8>&- || code=$?
+# From here on, the programs that this shell starts must survive those signals as well.
+trap '' HUP TERM
 if [[ $code =~ ^(0|129|143)$ ]] && is_rebooting; then
   put ${PREPARE_REBOOT} 644 root ${checksum}; echo rebooting
 elif [ $code != 0 ]; then

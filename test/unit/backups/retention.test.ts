@@ -76,6 +76,7 @@ t.test('a former leader that prunes late leaves the backups of its successor alo
   put(START);
   const late = put(START + 1000);
   put(START + 2000);
+  put(START + 3000);
   await prune(store, late, { last: 1, hourly: 0, daily: 0 });
-  t.same(await listTimes(), [START + 2000, START + 1000]);
+  t.same(await listTimes(), [START + 3000, START + 2000, START + 1000]);
 });

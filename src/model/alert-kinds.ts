@@ -58,6 +58,7 @@ export const ALERT_KINDS = {
   nodeLost: { level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   nodeDegraded: { level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   nodeFailing: { level: 'warn', subject: 'node', isSent: false, next: 'nodes SUBJECT' },
+  engineSilent: { level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   firewallMissing: { level: 'warn', subject: 'node', isSent: false, next: 'nodes SUBJECT' },
   memoryLimitUnenforced: { level: 'warn', subject: 'node', isSent: false, next: 'nodes SUBJECT' },
   volumeDataLeft: { level: 'warn', subject: 'node', isSent: false, next: 'nodes SUBJECT' },

@@ -1,17 +1,16 @@
 import { pause } from '../client/retry.js';
 import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/node-usage.js';
-import { MAX_REPORTED_ATTEMPTS } from '../model/task-usage.js';
+import { type AttemptUsage, MAX_REPORTED_ATTEMPTS } from '../model/task-usage.js';
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
 import type { Clock } from '../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
+import type { ImageAdvisor } from './executors/docker/image-advisor.js';
 import type { TaskMeter } from './task/task-meter.js';
 
 /** A part of `PulledImages`, whose own type would make the public types depend on dockerode. */
 interface OldImages {
-  removeOld(
-    isDiskLow: boolean,
-    selectUnneeded: (names: string[]) => Promise<readonly string[]>,
-  ): Promise<void>;
+  setAdvisor(advisor: ImageAdvisor): void;
+  removeOld(): Promise<void>;
 }
 
 /** Sends the leader what the machine and its tasks use, and asks which old images may be removed. */
@@ -36,10 +35,27 @@ export class UsageReporter {
     { id, session }: RegisterResponse,
     signal: AbortSignal,
   ): Promise<void> {
+    let taskUsage: AttemptUsage[] = [];
+    const report: ImageAdvisor['judge'] = async (images) => {
+      const body = { session, items: [], usage: this.measure(), taskUsage, images };
+      const input = { params: { id }, query: {}, body };
+      const result = await connection.call(leader, 'reportNode', input, {
+        timeoutMs: CALL_TIMEOUT_MS,
+        signal,
+      });
+      if (result.kind !== 'ok') return { unneeded: [], older: [] };
+      const { usageIntervalMs, unneededImages = [], olderImages = [] } = result.response;
+      this.#intervalMs = usageIntervalMs ?? this.#intervalMs;
+      return { unneeded: unneededImages, older: olderImages };
+    };
+    this.#images?.setAdvisor({
+      judge: report,
+      isDiskLow: () => isLow(this.measure().disks.images),
+    });
     for (;;) {
       await pause(this.#clock, this.#intervalMs, signal);
       if (signal.aborted) return;
-      const taskUsage = (await this.#tasks.measure())
+      taskUsage = (await this.#tasks.measure())
         .slice(0, MAX_REPORTED_ATTEMPTS)
         .map(({ assignment: { taskId, epoch }, used }) => ({
           taskId,
@@ -47,21 +63,9 @@ export class UsageReporter {
           ...(used && { used }),
         }));
       if (signal.aborted) return;
-      const usage = this.measure();
-      const report = async (images: string[]): Promise<readonly string[]> => {
-        const body = { session, items: [], usage, taskUsage, images };
-        const input = { params: { id }, query: {}, body };
-        const result = await connection.call(leader, 'reportNode', input, {
-          timeoutMs: CALL_TIMEOUT_MS,
-          signal,
-        });
-        if (result.kind !== 'ok') return [];
-        this.#intervalMs = result.response.usageIntervalMs ?? this.#intervalMs;
-        return result.response.unneededImages ?? [];
-      };
       await report([]);
       // The end of a session must not wait for a slow engine.
-      void this.#images?.removeOld(isLow(usage.disks.images), report);
+      void this.#images?.removeOld();
     }
   }
 }

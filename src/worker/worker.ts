@@ -344,7 +344,7 @@ export class Worker {
         ...(this.#volumes.setAsideCopies.length > 0 && {
           setAsideCopies: [...this.#volumes.setAsideCopies],
         }),
-        ...(this.#containers?.limitsMemory === false && { limitsContainerMemory: false }),
+        ...this.#containers?.problems,
         limits,
         // Each start is a new incarnation, so the cluster knows that the attempts of the previous
         // one are gone.

@@ -32,6 +32,7 @@ export const listParts: ListParts = (size) => [
   onPodman('podman-more', [
     'contract',
     'stopped-containers',
+    'engine-stops',
     'health-commands',
     'exclusive',
     'exec',

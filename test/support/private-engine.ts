@@ -85,6 +85,8 @@ export class PrivateEngine {
   #isSocketActivated = false;
   /** Whether the next `begin` lets Docker write iptables rules, which stay in its namespace. */
   hasFirewall = false;
+  /** Whether the Docker of the next `begin` leaves its containers running when it stops. */
+  hasLiveRestore = false;
   /** Podman's `firewall_driver` at the next `begin`. */
   podmanFirewall = process.env['TEST_FIREWALL'] ?? 'iptables';
   /** The process that waits for the end of stdin, as the namespace numbers it. */
@@ -107,15 +109,19 @@ export class PrivateEngine {
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
    * `hasBridge` its containers have a network, and publish their ports in its namespace. With
    * `isSocketActivated`, Docker starts again by itself after `end`, and calls wait in the meantime.
+   * With `diskMiB`, its images are on a disk of that size, which only its namespace can see.
    */
   static async start({
     hasBridge = false,
     hasFirewall = false,
+    hasLiveRestore = false,
     isSocketActivated = false,
     kind = ENGINE,
+    diskMiB = null as number | null,
   } = {}): Promise<PrivateEngine> {
     const engine = new PrivateEngine(kind, hasBridge);
     engine.hasFirewall = hasFirewall;
+    engine.hasLiveRestore = hasLiveRestore;
     engine.#isSocketActivated = isSocketActivated;
     try {
       const greeting = await new Promise((resolve, reject) =>
@@ -124,6 +130,7 @@ export class PrivateEngine {
           .once('end', () => reject(new Error('no namespace could be made'))),
       );
       engine.#keeperPid = String(greeting).trim();
+      if (diskMiB !== null) await engine.#mountDisk(diskMiB);
       await engine.begin();
       engine.addImage();
       return engine;
@@ -131,6 +138,12 @@ export class PrivateEngine {
       engine.close();
       throw error;
     }
+  }
+
+  async #mountDisk(sizeMiB: number): Promise<void> {
+    const path = join(this.folder, 'data');
+    mkdirSync(path);
+    await this.#inside(['mount', '-t', 'tmpfs', '-o', `size=${sizeMiB}m`, 'tmpfs', path]);
   }
 
   /** Starts the daemon, which must not be running yet. */
@@ -152,6 +165,7 @@ export class PrivateEngine {
     const alone = [
       `--iptables=${this.hasFirewall}`,
       '--ip6tables=false',
+      `--live-restore=${this.hasLiveRestore}`,
       ...(this.#hasBridge ? [] : ['--bridge=none']),
     ];
     // A killed engine leaves its pid file behind, and would then refuse to start.

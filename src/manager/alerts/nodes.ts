@@ -14,13 +14,18 @@ export function computeNodeProblemAlerts(
   scope: Scope,
   maxNamed = MAX_NAMED_NODES,
 ): Alert[] {
+  const silent: Alert[] = [];
   const leftovers: Alert[] = [];
   const unlimited: Alert[] = [];
-  for (const [id, { volumeLeftovers = [], limitsContainerMemory }] of leadership?.nodeProblems ??
-    []) {
+  for (const [id, problems] of leadership?.nodeProblems ?? []) {
+    const { volumeLeftovers = [], limitsContainerMemory, silentEngine } = problems;
     const node = state.nodes.get(id);
     if (node === undefined || !isWithin(node.queues, scope)) continue;
     const about = `nodes/${encodeURIComponent(id)}`;
+    if (silentEngine !== undefined) {
+      const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${silentEngine}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
+      silent.push(createAlert('engineSilent', id, text, about));
+    }
     const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
     if (first !== undefined) {
       const more =
@@ -39,7 +44,7 @@ export function computeNodeProblemAlerts(
       unlimited.push(createAlert('memoryLimitUnenforced', id, text, about));
     }
   }
-  return [...leftovers.slice(0, maxNamed), ...unlimited.slice(0, maxNamed)];
+  return [silent, leftovers, unlimited].flatMap((alerts) => alerts.slice(0, maxNamed));
 }
 
 /** A missing firewall matters only where an application has a network. */
@@ -89,26 +94,31 @@ export function computeSilentNodeAlerts({ liveness }: Leadership): Alert[] {
   return text === null ? [] : [createAlert('nodesSilent', null, text)];
 }
 
-/** Names the nodes with the least space for the volumes or images that they have. */
+/**
+ * Names the nodes with the least space for the volumes or images that they have. A disk on which a
+ * new image had no space counts too, because the engine deletes the parts of a failed pull.
+ */
 export function computeNodeDiskAlerts(
-  { host, usage }: Leadership,
+  { host, usage, nodeProblems }: Leadership,
   maxNamed = MAX_NAMED_NODES,
 ): Alert[] {
   const { nodes } = host.state;
   const low = [...usage].flatMap(([id, { disks }]) => {
     const use = nodes.get(id)?.readyVolumes.length && isLow(disks.volumes) ? 'volumes' : 'images';
     const disk = disks[use];
-    return disk !== undefined && isLow(disk) ? [{ id, use, ...disk }] : [];
+    const failed = nodeProblems.get(id)?.imageWithoutSpace;
+    if (failed !== undefined) {
+      const free =
+        disks.images && ` (${disks.images.freeMiB} of ${disks.images.totalMiB} MiB free)`;
+      const text = `Node ${id} had no space for the image ${failed.image} in ${failed.directory ?? "its container engine's directory"}${free ?? ''}, and could not remove any further old image: free some space, or enlarge the disk.`;
+      return [{ id, text, freeMiB: 0 }];
+    }
+    if (disk === undefined || !isLow(disk)) return [];
+    const text = `Node ${id} has ${disk.freeMiB} of ${disk.totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`;
+    return [{ id, text, freeMiB: disk.freeMiB }];
   });
   return low
     .sort((a, b) => a.freeMiB - b.freeMiB)
     .slice(0, maxNamed)
-    .map(({ id, use, freeMiB, totalMiB }) =>
-      createAlert(
-        'nodeDiskLow',
-        id,
-        `Node ${id} has ${freeMiB} of ${totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`,
-        `nodes/${encodeURIComponent(id)}`,
-      ),
-    );
+    .map(({ id, text }) => createAlert('nodeDiskLow', id, text, `nodes/${encodeURIComponent(id)}`));
 }

@@ -110,7 +110,10 @@ export class Leadership implements ControllerContext {
   /** The problems that each node has declared in its last registration with this leader. */
   readonly nodeProblems = new Map<
     NodeId,
-    Pick<RegisterBody, 'volumeLeftovers' | 'limitsContainerMemory'>
+    Pick<
+      RegisterBody,
+      'volumeLeftovers' | 'limitsContainerMemory' | 'silentEngine' | 'imageWithoutSpace'
+    >
   >();
   readonly images: NeededImages;
   readonly handlerHistory = new HandlerHistory();

@@ -1,5 +1,8 @@
+import { findRollbackTarget } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { StoredRun, WorkflowSpec } from '../../model/model.js';
+import type { Service, ServiceVersion } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
 import { workflowOf } from '../../model/workflow.js';
 import {
   normalizeImageName,
@@ -22,14 +25,26 @@ export class NeededImages {
     this.#host = host;
   }
 
-  /** PERF: O(unfinished tasks), in slices, and shared by the workers that ask meanwhile. */
-  async selectUnneeded(images: readonly string[]): Promise<string[]> {
-    if (images.length === 0) return [];
+  /**
+   * Says which of a worker's images nothing needs, and which only older versions of services need,
+   * oldest first. PERF: O(unfinished tasks), in slices, and shared by the workers that ask meanwhile.
+   */
+  async judge(
+    images: readonly string[],
+  ): Promise<{ unneededImages: string[]; olderImages: string[] }> {
+    if (images.length === 0) return { unneededImages: [], olderImages: [] };
     if (this.#names === null || this.#host.clock.nowMs() >= this.#expiresAt)
       this.#names = this.#search();
     const names = await this.#names;
-    names.addDefinitions(this.#host.state);
-    return images.filter((image) => !names.has(image));
+    const older = addDefinitions(names, this.#host.state);
+    const spare = images
+      .filter((image) => !names.has(image))
+      .map((image) => ({ image, createdAt: older.get(normalizeImageName(image)) ?? -1 }))
+      .sort((a, b) => a.createdAt - b.createdAt);
+    return {
+      unneededImages: spare.filter(({ createdAt }) => createdAt < 0).map(({ image }) => image),
+      olderImages: spare.filter(({ createdAt }) => createdAt >= 0).map(({ image }) => image),
+    };
   }
 
   async #search(): Promise<ImageNames> {
@@ -46,6 +61,45 @@ export class NeededImages {
   }
 }
 
+/**
+ * Adds the images of schedules, and of the versions that must be able to start without a registry.
+ * Returns the images of the other versions, each with the time of the latest version that has it.
+ */
+function addDefinitions(names: ImageNames, state: ClusterState): Map<string, ClusterTime> {
+  for (const { task } of state.schedules.values()) names.add(task.run, workflowOf(task));
+  const older = new Map<string, ClusterTime>();
+  for (const service of state.services.byId.values()) {
+    const inUse = listVersionsInUse(state, service);
+    for (const version of service.versions)
+      for (const run of listImageRuns(version)) {
+        const name = normalizeImageName(run.image);
+        // A version that may not pull could never get its image back.
+        if (inUse.has(version.number) || run.pull === 'never') names.add(run);
+        else older.set(name, Math.max(older.get(name) ?? 0, version.createdAt));
+      }
+  }
+  return older;
+}
+
+/** The versions that run or are about to run, and those to which the next rollback would return. */
+function listVersionsInUse({ services }: ClusterState, service: Service) {
+  const instances = [...services.instancesOf(service.id).values()];
+  return new Set([
+    service.version,
+    service.stableVersion,
+    findRollbackTarget(service)?.number,
+    ...instances.filter(({ failedAt }) => failedAt === 0).map(({ version }) => version),
+  ]);
+}
+
+/** A version's container under the name that its author wrote, and under its digest. */
+function listImageRuns({ template, imageDigest }: ServiceVersion) {
+  const { run } = template.task;
+  if (run.type !== 'container') return [];
+  if (imageDigest === null) return [run];
+  return [run, { ...run, image: `${splitImageName(run.image).repository}@${imageDigest}` }];
+}
+
 class ImageNames {
   readonly #exact = new Set<string>();
   /** A name with a parameter stands for all that begin like it. */
@@ -58,17 +112,6 @@ class ImageNames {
     const parameterAt = run.image.indexOf('$');
     if (parameterAt < 0) this.#exact.add(normalizeImageName(run.image));
     else this.#prefixes.add(omitDefaultRegistry(run.image.slice(0, parameterAt)));
-  }
-
-  addDefinitions({ services, schedules }: ClusterState): void {
-    for (const { task } of schedules.values()) this.add(task.run, workflowOf(task));
-    for (const { versions } of services.byId.values())
-      for (const { template, imageDigest } of versions) {
-        const { run } = template.task;
-        this.add(run);
-        if (run.type === 'container' && imageDigest !== null)
-          this.add({ ...run, image: `${splitImageName(run.image).repository}@${imageDigest}` });
-      }
   }
 
   has(image: string): boolean {

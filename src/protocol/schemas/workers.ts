@@ -86,6 +86,15 @@ export const RegisterBodySchema = Type.Object({
   setAsideCopies: Type.Optional(Type.Array(SetAsideCopySchema, { maxItems: MAX_SET_ASIDE_COPIES })),
   /** Whether its container engine enforces memory limits. Default: true. */
   limitsContainerMemory: Type.Optional(Type.Boolean()),
+  /** The socket of a container engine that has worked before, and has been silent for a while. */
+  silentEngine: Type.Optional(Type.String({ maxLength: 4096 })),
+  /** An image for which the engine's disk had no space, and the engine's directory, if known. */
+  imageWithoutSpace: Type.Optional(
+    Type.Object({
+      image: Type.String({ maxLength: 4096 }),
+      directory: Type.Optional(Type.String({ maxLength: 4096 })),
+    }),
+  ),
   usage: Type.Optional(NodeUsageSchema),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
@@ -292,6 +301,11 @@ export const ReportsResponseSchema = Type.Object({
   usageIntervalMs: Type.Optional(Type.Integer()),
   /** Those of `images` that no kept version, unfinished task or schedule names. */
   unneededImages: Type.Optional(Type.Array(Type.String())),
+  /**
+   * Those of `images` that only older versions of services name, oldest first. The worker removes
+   * these images only when its disk is short of space.
+   */
+  olderImages: Type.Optional(Type.Array(Type.String())),
   revision: Type.Integer(),
 });
 export type ReportsResponse = Static<typeof ReportsResponseSchema>;

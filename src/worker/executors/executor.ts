@@ -128,6 +128,9 @@ export type CommandRunner = (
   onStarted: (isRunning: () => Promise<boolean>) => void,
 ) => Promise<{ readonly error: string | null; readonly output: string }>;
 
+/** A CommandRunner rejects with this error if the container engine is to blame for the failure. */
+export class CheckNotRunError extends Error {}
+
 /** The container of an instance. */
 export interface StartedContainer {
   readonly exec: CommandRunner;
@@ -146,6 +149,11 @@ export interface StartedContainer {
 export interface ExecutorHooks {
   /** Called once when a container runs, or when a program is launched, which may still fail. */
   onStarted?(container?: StartedContainer): void;
+  /**
+   * Called once when a container is seen to have exited. The outcome usually follows at once, but
+   * it has to wait if the container engine is down.
+   */
+  onExited?(): void;
   /** Called while an instance cannot start, because another writes to one of its mounts. */
   onWaiting?(reason: string): void;
   /** Called if a handler outlasts its stop timeout, but may still succeed. */

@@ -3,7 +3,11 @@ import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
-import type { CommandRunner, StartedContainer } from '../executors/executor.js';
+import {
+  CheckNotRunError,
+  type CommandRunner,
+  type StartedContainer,
+} from '../executors/executor.js';
 import { checkHttp, checkTcp } from './checks.js';
 
 /** One run of an instance, as its checks see it. */
@@ -31,6 +35,8 @@ const STARTING_INTERVAL_MS = 500;
  * engine needs seconds, which say nothing about the instance, and so are not part of the timeout.
  */
 const ENGINE_DELAY_MS = 30_000;
+/** The result of a check that has not reached the instance, because the container engine is down. */
+const NO_VERDICT = Symbol('no verdict');
 
 /** The service's own check, else its image's, else TCP on its first TCP port. */
 function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
@@ -52,12 +58,21 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     return;
   }
   const limitMs = Math.max(options.healthyDeadline, check.startPeriod ?? 0);
-  const deadline = clock.nowMs() - ranMs + limitMs;
+  let deadline = clock.nowMs() - ranMs + limitMs;
   let isStarting = ranMs < limitMs;
   let failures = 0;
+  const pauseUntilNext = (): Promise<void> =>
+    pause(clock, Math.min(check.interval, isStarting ? STARTING_INTERVAL_MS : Infinity), signal);
   while (!signal.aborted) {
+    const beganAt = clock.nowMs();
     const problem = await checkInTime(check, target);
     if (signal.aborted) return;
+    if (problem === NO_VERDICT) {
+      await pauseUntilNext();
+      // A starting instance had no chance to show that it is healthy, so it gets that time back.
+      deadline += clock.nowMs() - beganAt;
+      continue;
+    }
     failures = problem === null ? 0 : failures + 1;
     if (problem === null) {
       isStarting = false;
@@ -68,18 +83,14 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     } else if (failures >= check.failureThreshold)
       // `starting` unlists an adopted instance, which may have been healthy before.
       report(isStarting ? 'starting' : 'unhealthy', problem);
-    await pause(
-      clock,
-      Math.min(check.interval, isStarting ? STARTING_INTERVAL_MS : Infinity),
-      signal,
-    );
+    await pauseUntilNext();
   }
 }
 
 async function checkInTime(
   check: Exclude<HealthCheck, { readonly type: 'none' }>,
   target: CheckTarget,
-): Promise<string | null> {
+): Promise<string | null | typeof NO_VERDICT> {
   const { clock } = target;
   const ending = new AbortController();
   const { signal } = ending;
@@ -107,8 +118,10 @@ async function checkInTime(
   };
   const abort = (): void => ending.abort();
   target.signal.addEventListener('abort', abort);
-  const problem = await send().catch((error: Error) => error.message);
+  const problem = await send().catch((error: Error) =>
+    error instanceof CheckNotRunError ? NO_VERDICT : error.message,
+  );
   for (const timer of timers) timer.cancel();
   target.signal.removeEventListener('abort', abort);
-  return problem !== null && signal.aborted ? (signal.reason as Error).message : problem;
+  return typeof problem === 'string' && signal.aborted ? (signal.reason as Error).message : problem;
 }

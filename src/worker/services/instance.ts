@@ -285,7 +285,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const isAdopted = this.#hasStarted && this.#restarts === 0;
     this.#activity = new AbortController();
     const { signal } = this.#activity;
+    let started: StartedContainer | undefined;
+    let hasExited = false;
     const onStarted = (container?: StartedContainer): void => {
+      started = container;
       this.#hasStarted = true;
       this.#running = new AbortController();
       setMaxListeners(0, this.#running.signal);
@@ -310,16 +313,25 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
             ? getPrivateEndpoint(container, port)
             : getCheckEndpoint(resources.instance as InstanceResources, port),
         report: (health, message) => {
+          if (hasExited && health !== 'unhealthy') return;
           container?.setHealthy?.(health === 'healthy');
           this.#setHealth(health, message);
         },
       });
     };
+    // While the engine is down, the run has no outcome. The instance is unlisted at once, but only
+    // its checks can make it unhealthy, so that a short restart of the engine moves no replica.
+    const onExited = (): void => {
+      hasExited = true;
+      started?.setHealthy?.(false);
+      if (!signal.aborted && this.#health !== 'unhealthy')
+        this.#setHealth('restarting', 'its container has exited');
+    };
     const onWaiting = (reason: string): void => {
       if (!this.#hasStarted) this.#setHealth('waiting', reason);
     };
     const pinned = { ...assignment, instance: { ...options, imageDigest: this.#imageDigest } };
-    return executor.start(pinned, { ...hooks, onStarted, onWaiting }, resources);
+    return executor.start(pinned, { ...hooks, onStarted, onExited, onWaiting }, resources);
   }
 
   /**

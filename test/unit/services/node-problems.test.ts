@@ -57,6 +57,16 @@ t.test('an engine that ignores memory limits is named once a limit is asked for'
   t.same(await listAlerts(c), ['memoryLimitUnenforced w1']);
 });
 
+t.test('a silent engine and an image without space are alerts while they last', async (t) => {
+  const c = await ServiceCluster.open([]);
+  const usage = { cpuMillis: 0, totalCpuMillis: 1, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
+  const imageWithoutSpace = { image: 'web:5', directory: '/var/lib/docker' };
+  await c.join('w1', 'a', 10, { usage, silentEngine: '/run/docker.sock', imageWithoutSpace });
+  t.same(await listAlerts(c), ['engineSilent w1', 'nodeDiskLow w1']);
+  await c.join('w1', 'a');
+  t.same(await listAlerts(c), []);
+});
+
 t.test('a rootless engine has no memory limits on cgroups v1, whatever it claims', async (t) => {
   const info = { DockerRootDir: '/', MemoryLimit: true, CgroupVersion: '1' };
   const rootless = { ...info, SecurityOptions: ['name=seccomp,profile=default', 'name=rootless'] };

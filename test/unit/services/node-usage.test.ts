@@ -58,6 +58,25 @@ t.test('an image is needed by kept versions, unfinished tasks and schedules', as
   t.same((await measure(c, 'w1', 500, ['job'])).unneededImages, ['job']);
 });
 
+t.test(
+  'only the current version and the next rollback keep their images on a full disk',
+  async (t) => {
+    const c = await ServiceCluster.open(['a']);
+    await c.deploy('web', { image: 'web:0', pull: 'never' });
+    for (const tag of [1, 2, 3, 4, 5]) await c.deploy('web', { image: `web:${tag}` });
+    const run = { type: 'container', image: 'web:2' };
+    await c.call('submitTask', { body: { id: 'later', run, delay: '1h' } });
+    const images = ['other', 'web:5', 'web:4', 'web:3', 'web:2', 'web:1', 'web:0'];
+    t.match(await measure(c, 'w1', 500, images), {
+      unneededImages: ['other'],
+      olderImages: ['web:1', 'web:3'],
+    });
+    await c.call('rollbackService', { params: { id: 'web' }, body: {} });
+    await c.settle('web');
+    t.same((await measure(c, 'w1', 500, images)).olderImages, ['web:1', 'web:5']);
+  },
+);
+
 t.test('an uneven spread is an alert, whose advice ends it', async (t) => {
   const c = await ServiceCluster.open(['a']);
   await c.deploy('web', { replicas: 3, spreadBy: 'zone' });

@@ -53,13 +53,22 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
   } as unknown as DockerClient;
   const counts: number[] = [];
   for (let day = 0; day < 6; day++) {
-    const images = new PulledImages(docker, { imageRetentionMs: 2.5 * DAY_MS, clock, logger });
+    const images = new PulledImages(docker, {
+      imageRetentionMs: 2.5 * DAY_MS,
+      onChange() {},
+      clock,
+      logger,
+    });
+    images.setAdvisor({
+      judge: async (unneeded) => ({ unneeded, older: [] }),
+      isDiskLow: () => false,
+    });
     images.open(file);
     if (day === 0) await images.track('shop:1', async () => void present.push(image));
-    await images.removeOld(false, async (names) => names);
+    await images.removeOld();
     await clock.advance(DAY_MS);
     if (day === 1) images.use('shop:1');
-    await images.removeOld(false, async (names) => names);
+    await images.removeOld();
     counts.push(present.length);
   }
   t.same(counts, [1, 1, 1, 1, 0, 0]);

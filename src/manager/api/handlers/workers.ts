@@ -151,10 +151,17 @@ export function workerHandlers(options: HandlersOptions) {
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
       replica.leadership?.bindAddresses.set(command.nodeId, body.bindAddress);
-      const { volumeLeftovers, limitsContainerMemory = true } = body;
+      const {
+        volumeLeftovers,
+        silentEngine,
+        imageWithoutSpace,
+        limitsContainerMemory = true,
+      } = body;
       replica.leadership?.nodeProblems.set(command.nodeId, {
         limitsContainerMemory,
         ...(volumeLeftovers && { volumeLeftovers }),
+        ...(silentEngine && { silentEngine }),
+        ...(imageWithoutSpace && { imageWithoutSpace }),
       });
       if (body.usage) replica.leadership?.usage.set(command.nodeId, body.usage);
       return {
@@ -196,7 +203,7 @@ export function workerHandlers(options: HandlersOptions) {
         return {
           verdicts: [],
           usageIntervalMs: Math.max(USAGE_INTERVAL_MS, nodes.size * USAGE_MS_PER_NODE),
-          unneededImages: await leadership.images.selectUnneeded(body.images ?? []),
+          ...(await leadership.images.judge(body.images ?? [])),
           revision,
         };
       }

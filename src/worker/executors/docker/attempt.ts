@@ -11,6 +11,8 @@ import { getWritableMounts, type WriteAccess } from '../../resources/directories
 import type { CommandOutput, RunningCommand } from '../command.js';
 import {
   asUnstarted,
+  CheckNotRunError,
+  type CommandRunner,
   codedFailure,
   createOutcome,
   type ExecutionOutcome,
@@ -47,6 +49,7 @@ import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 import { applyPolicy } from './policy.js';
 import { checkCreated } from './preflight.js';
+import { watchProcessExit } from './process-exit.js';
 import { pullImage } from './pull.js';
 import { RestartWatch } from './restart-watch.js';
 import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
@@ -62,6 +65,10 @@ const KILL_WAIT_MS = 10_000;
 const OUTPUT_WAIT_MS = 10_000;
 /** How often a waiting attempt checks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
+/** How often an attempt whose container has exited looks whether the engine has fallen silent. */
+const SILENCE_POLL_MS = 500;
+/** For this long after Docker has said that it has no live restore, new jobs do not ask again. */
+const LIVE_RESTORE_MAX_AGE_MS = 5000;
 const HOSTS_FILE = '/etc/hosts';
 const MAX_NETWORK_LOSSES = 3;
 
@@ -80,6 +87,8 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #volumeFiles: readonly VolumeFile[];
   /** Aborts an image pull, or the wait for another container that writes to the same mounts. */
   readonly #preparing = new AbortController();
+  /** Aborted when the attempt has finished, or has been detached. */
+  readonly #watching = new AbortController();
   /** How many out-of-memory kills this machine is known to have had before the container ran. */
   readonly #earlierOomKills: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
@@ -89,6 +98,12 @@ export class ContainerAttempt implements RunningAttempt {
    * The container exited while the worker was not watching, so it may have been stopped by others.
    */
   #exitedUnobserved = false;
+  /** Whether Docker had live restore when this worker last saw the job's container run. */
+  #hadLiveRestore = Promise.resolve(false);
+  /** The reason of a stop that came after the container had exited, and that cannot wait long. */
+  #lateStopReason: StopReason | null = null;
+  /** Whether the job's progress says that its outcome has to wait for the engine. */
+  #showsSilence = false;
   /** The id of the container if it seems to have survived SIGKILL, and otherwise null. */
   #survivorId: string | null = null;
   #resultVariables: Record<string, string> = {};
@@ -151,6 +166,7 @@ export class ContainerAttempt implements RunningAttempt {
   detach(): void {
     this.#finished = true;
     this.#preparing.abort();
+    this.#watching.abort();
     this.#timer?.cancel();
     this.#output.close();
     this.#restartWatch.close();
@@ -158,6 +174,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   stop(reason: StopReason, graceMs: number): void {
     // A container that has ended by itself keeps its outcome.
+    if (this.#exited && !OUTCOME_COMES_FIRST.includes(reason)) this.#lateStopReason ??= reason;
     if (this.#finished || this.#exited) return;
     this.#stopReason ??= reason;
     this.#preparing.abort();
@@ -168,7 +185,9 @@ export class ContainerAttempt implements RunningAttempt {
     this.#timer?.cancel();
     this.#timer = this.#context.clock.after(graceMs, () => {
       if (this.#id !== null) this.#context.docker.kill(this.#id).catch(() => {});
-      this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
+      // A silent engine kills nothing, and a worker that is shutting down has little time left.
+      const isHopeless = reason === 'shutdown' && this.#context.isEngineSilent();
+      this.#timer = this.#context.clock.after(isHopeless ? 0 : KILL_WAIT_MS, () => {
         const { taskId, epoch } = this.#assignment;
         const message = 'a container could not be killed, or its engine does not respond';
         this.#context.logger.log('error', message, { taskId, epoch });
@@ -236,6 +255,7 @@ export class ContainerAttempt implements RunningAttempt {
   #finish(outcome: ExecutionOutcome): void {
     if (this.#finished) return;
     this.#finished = true;
+    this.#watching.abort();
     this.#timer?.cancel();
     this.#output.close();
     this.#restartWatch.close();
@@ -252,13 +272,60 @@ export class ContainerAttempt implements RunningAttempt {
         if (!(error instanceof DockerUnavailableError)) return this.#errorToOutcome(error as Error);
         const reconnected = this.#context.waitForEngine();
         if (this.#id !== null) {
-          await reconnected;
+          await this.#watchWithoutEngine(this.#id, reconnected);
           continue;
         }
         if (this.#stopReason !== null) return this.#stoppedOutcome();
         if (!(await waitAtMost(this.#context.clock, ENGINE_WAIT_MS, reconnected)))
           return createOutcome('released', { error: error.message });
       }
+    }
+  }
+
+  /** With live restore, the container keeps running while Docker is down, and may exit meanwhile. */
+  async #watchWithoutEngine(id: string, reconnected: Promise<void>): Promise<void> {
+    const outage = new AbortController();
+    const signal = AbortSignal.any([outage.signal, this.#watching.signal]);
+    if (this.#hasStarted && !this.#exited)
+      void watchProcessExit(id, this.#context.clock, signal).then((hasExited) => {
+        if (hasExited) this.#onExit();
+      });
+    await reconnected;
+    outage.abort();
+    if (this.#showsSilence) this.#hooks.progress(null, null);
+    this.#showsSilence = false;
+  }
+
+  #onExit(): void {
+    if (this.#exited || this.#finished) return;
+    this.#exited = true;
+    this.#hooks.onExited?.();
+    void this.#awaitOutcome();
+  }
+
+  /**
+   * Only the engine can say whether the container ended by itself, because a job that Docker has
+   * stopped often exits with 0. So while the engine is silent, the attempt only shows that it is
+   * waiting, unless somebody needs the attempt to end.
+   */
+  async #awaitOutcome(): Promise<void> {
+    const { clock, watchdog } = this.#context;
+    for (;;) {
+      await pause(clock, SILENCE_POLL_MS, this.#watching.signal);
+      if (this.#finished) return;
+      this.#context.probeEngine();
+      if (!this.#context.isEngineSilent()) continue;
+      if (this.#lateStopReason !== null) {
+        this.#stopReason ??= this.#lateStopReason;
+        watchdog?.close();
+        return this.#finish(this.#stoppedOutcome());
+      }
+      if (this.#assignment.instance !== undefined || this.#showsSilence) continue;
+      this.#showsSilence = true;
+      this.#hooks.progress(
+        null,
+        'its container has exited, and the outcome will be known when the container engine responds again',
+      );
     }
   }
 
@@ -304,13 +371,42 @@ export class ContainerAttempt implements RunningAttempt {
       this.#hasStarted = true;
     }
     if (this.#stopReason !== null) void this.#requestStop();
+    if (state !== 'exited' && this.#assignment.instance === undefined)
+      this.#hadLiveRestore = docker.hasLiveRestore(LIVE_RESTORE_MAX_AGE_MS).catch(() => false);
     await docker.wait(id);
-    this.#exited = true;
+    this.#onExit();
     await this.#drain(copied);
-    const { State } = await docker.inspect(id);
+    const { State, Config } = await docker.inspect(id);
+    const wasStopped = await this.#wasStoppedFromOutside(id, State, Config.StopSignal);
     if (!this.#exitedUnobserved) await this.#restartWatch.check();
     this.#output.checkEnd(Date.parse(State.FinishedAt));
-    return this.#outcome(State);
+    return this.#outcome(State, wasStopped);
+  }
+
+  /** Whether a job that seems to have succeeded has only obeyed somebody's `docker stop`. */
+  async #wasStoppedFromOutside(
+    id: string,
+    { ExitCode }: ContainerState,
+    stopSignal: string | undefined,
+  ): Promise<boolean> {
+    const { docker, clock, stopMark } = this.#context;
+    const isOwnStop = this.#stopReason !== null || stopMark !== null;
+    if (ExitCode !== 0 || isOwnStop || this.#assignment.instance !== undefined) return false;
+    return docker.wasStopped(id, stopSignal, clock.wallMs()).catch((error: unknown) => {
+      // A proxy in front of the engine's socket may forbid the events, which must not fail the job.
+      if (error instanceof DockerApiError) return false;
+      throw error;
+    });
+  }
+
+  /**
+   * Whether a restart of Docker has left this container alone. Both daemons must have had live
+   * restore: without it, the old daemon stops the containers, and the new daemon stops those that
+   * are left. Docker reports 137 or 255 for a container whose exit code has been lost.
+   */
+  async #wasSparedByRestart(exitCode: number): Promise<boolean> {
+    if (exitCode === SIGKILL_EXIT_CODE || exitCode === UNKNOWN_EXIT_CODE) return false;
+    return (await this.#hadLiveRestore) && this.#context.docker.hasLiveRestore();
   }
 
   /** Creates the container unless it exists, and copies its files into it. */
@@ -434,12 +530,28 @@ export class ContainerAttempt implements RunningAttempt {
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
     onStarted({
-      exec: (argv, ...rest) => docker.exec(id, argv.map(this.#context.fill), ...rest),
+      exec: (...check) => this.#runCheck(id, ...check),
       address,
       setHealthy: (isHealthy) => network?.setHealthy(isHealthy ? address : null),
       imageDigest: findDigest(this.#run.image, image),
       imageVolumes: listImageVolumes(image),
       healthCheck: findHealthCheck(image),
+    });
+  }
+
+  async #runCheck(
+    id: string,
+    ...[argv, signal, onStarted]: Parameters<CommandRunner>
+  ): ReturnType<CommandRunner> {
+    const { docker, fill } = this.#context;
+    if (this.#exited) return { error: 'the container has exited', output: '' };
+    return docker.exec(id, argv.map(fill), signal, onStarted).catch((error: Error) => {
+      // A check that has timed out counts if the engine answers other calls. A daemon that has just
+      // started does not know the commands that the previous daemon was running.
+      const isEngineToBlame = signal.aborted
+        ? this.#context.isEngineSilent()
+        : error instanceof DockerUnavailableError || /no such exec/i.test(error.message);
+      throw isEngineToBlame ? new CheckNotRunError(error.message) : error;
     });
   }
 
@@ -511,7 +623,9 @@ export class ContainerAttempt implements RunningAttempt {
         logConfig: this.#logConfig,
       };
       return await this.#withNetwork(() =>
-        docker.create(containerName, buildCreateRequest(joined, options)),
+        this.#context.images.withSpace(run.image, () =>
+          docker.create(containerName, buildCreateRequest(joined, options)),
+        ),
       );
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
@@ -591,7 +705,10 @@ export class ContainerAttempt implements RunningAttempt {
     return stoppedOutcome(reason, this.#assignment.timeout, this.#hooks.output.result());
   }
 
-  async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<ExecutionOutcome> {
+  async #outcome(
+    { ExitCode: exitCode, OOMKilled }: ContainerState,
+    wasStopped: boolean,
+  ): Promise<ExecutionOutcome> {
     const fields = { ...this.#hooks.output.result(), exitCode };
     const ranToEnd = exitCode !== SIGKILL_EXIT_CODE && (await this.#ignoresStop) === true;
     if (this.#stopReason !== null && !ranToEnd)
@@ -611,14 +728,23 @@ export class ContainerAttempt implements RunningAttempt {
         ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
     // When an engine restarts, it stops its containers, and many programs then exit with 0. So an
-    // exit that the worker did not see counts only if the engine's events show the container's
-    // start, and show no kill.
+    // exit that the worker did not see counts only if the engine's events show no kill, and if the
+    // engine either has not restarted since the container's start, or has left the container alone.
     const wasSignalled = events.includes('kill') && stopMark !== 'ignoring';
-    if (this.#exitedUnobserved && (!events.includes('start') || wasSignalled))
+    if (
+      this.#exitedUnobserved &&
+      (wasSignalled || !(events.includes('start') || (await this.#wasSparedByRestart(exitCode))))
+    )
       return createOutcome('released', {
         ...fields,
         error: 'the container was stopped from outside: its engine was stopped or restarted',
       });
+    if (wasStopped)
+      return codedFailure(
+        'containerStopped',
+        'the container was stopped from outside, as with docker stop, so its exit code 0 does not show that its work is done',
+        fields,
+      );
     // Exit code 0 is not enough, because a shell pipeline exits with 0 if only its first command
     // was killed for lack of memory.
     if (exitCode === 0 && !isOomKilled)
@@ -644,3 +770,6 @@ export class ContainerAttempt implements RunningAttempt {
 
 /** 128 + SIGKILL */
 const SIGKILL_EXIT_CODE = 137;
+const UNKNOWN_EXIT_CODE = 255;
+/** A job may have succeeded before such a stop, so the stop waits for the engine's answer. */
+const OUTCOME_COMES_FIRST: readonly StopReason[] = ['timeout', 'deadline', 'preempted'];

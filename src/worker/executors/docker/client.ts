@@ -5,7 +5,7 @@ import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { inspect, promisify } from 'node:util';
 import type Docker from 'dockerode';
-import type { WallTime } from '../../../model/time.js';
+import type { MonotonicTime, WallTime } from '../../../model/time.js';
 import { splitImageName } from '../../../protocol/image-name.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { TerminalSize } from '../../../protocol/schemas/exec.js';
@@ -37,6 +37,7 @@ export interface EngineInfo {
   /** The directory in which the engine keeps images and containers. */
   readonly DockerRootDir: string;
   readonly MemoryLimit?: boolean;
+  readonly LiveRestoreEnabled?: boolean;
   readonly CgroupDriver?: string;
   readonly CgroupVersion?: string;
   readonly SecurityOptions?: readonly string[] | null;
@@ -68,6 +69,8 @@ export interface ContainerState {
     | 'stopped';
   readonly ExitCode: number;
   readonly OOMKilled: boolean;
+  /** Only in Podman's own API. Any signal that was sent through the engine sets this field. */
+  readonly StoppedByUser?: boolean;
   /** In the format of RFC 3339. */
   readonly FinishedAt: string;
   readonly StartedAt: string;
@@ -153,6 +156,12 @@ export interface LogRange {
   readonly tail?: number;
 }
 
+interface ContainerEvent {
+  readonly Action: string;
+  /** Only Docker's `kill` events have a signal, which is given as its number. */
+  readonly Actor?: { readonly Attributes?: { readonly signal?: string } };
+}
+
 export interface PullEvent {
   /** The layer. */
   readonly id?: string;
@@ -187,6 +196,8 @@ export class DockerClient {
   readonly #agent = Object.assign(new Agent(), { [inspect.custom]: () => 'Agent' });
   #docker: Docker | null = null;
   #isPodman: boolean | null = null;
+  #lackedLiveRestoreAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  #isClosed = false;
 
   constructor(socket: string) {
     this.socket = socket;
@@ -194,6 +205,7 @@ export class DockerClient {
 
   /** Aborts all requests, including those that are waiting for a container to exit. */
   close(): void {
+    this.#isClosed = true;
     this.#agent.destroy();
   }
 
@@ -387,6 +399,18 @@ export class DockerClient {
     return this.#get('/info');
   }
 
+  /**
+   * Whether Docker leaves its containers running when it stops. Docker starts several programs to
+   * answer this, so a "no" that is younger than `maxAgeMs` is used again. A "yes" is never used
+   * again, because an outdated "yes" could turn an interrupted job into a success.
+   */
+  async hasLiveRestore(maxAgeMs = 0): Promise<boolean> {
+    if (systemClock.nowMs() - this.#lackedLiveRestoreAt < maxAgeMs) return false;
+    const isOn = !(await this.isPodman()) && (await this.getInfo()).LiveRestoreEnabled === true;
+    if (!isOn) this.#lackedLiveRestoreAt = systemClock.nowMs();
+    return isOn;
+  }
+
   /** Creates an image with the files of a tar archive. */
   async importImage(repo: string, archive: Readable): Promise<void> {
     await this.#request(async (docker, abortSignal) =>
@@ -453,11 +477,17 @@ export class DockerClient {
   /** Resolves when the container exits. Call start() first, or it resolves immediately. */
   async wait(id: string): Promise<void> {
     // Read the response as a stream, because Container.wait() does not report a lost connection.
-    await this.#request(
+    const response = await this.#request(
       async (docker) => text(await openStream(docker, 'POST', `/containers/${id}/wait`)),
       null,
     );
-    if (!(await this.isPodman())) return;
+    if (!(await this.isPodman())) {
+      // The status -1 means that Docker has given up the wait, and not that the container has exited.
+      if (/"StatusCode":\d/.test(response)) return;
+      throw new DockerUnavailableError(
+        'the container engine has ended a wait without an exit code',
+      );
+    }
     // Wait until Podman has unmounted the stopped container. Until then, the container's files seem
     // to be missing or empty.
     for (let waitedMs = 0; waitedMs < UNMOUNT_MS; waitedMs += UNMOUNT_POLL_MS) {
@@ -584,15 +614,38 @@ export class DockerClient {
    * forgets them when it restarts.
    */
   async events(id: string, wallMs: WallTime): Promise<string[]> {
-    const query = { since: 0, until: Math.ceil(wallMs / 1000) + 1, filters: { container: [id] } };
-    const actions: string[] = [];
+    const events = await this.#readEvents(id, Math.ceil(wallMs / 1000) + 1);
+    return events.map(({ Action }) => Action);
+  }
+
+  /**
+   * Whether somebody has stopped a container that has just exited, as with `docker stop`. Other
+   * signals, such as a request to reload, do not count. `stopSignal` is that of the container.
+   */
+  async wasStopped(id: string, stopSignal: string | undefined, wallMs: WallTime): Promise<boolean> {
+    if (await this.isPodman()) {
+      // Podman's events are complete only if the request lasts into the future, which would delay
+      // every job (findings/podman-past-events.sh).
+      const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
+      return State.StoppedByUser === true && (await this.events(id, wallMs)).includes('stop');
+    }
+    const signal = String(signalNumber(stopSignal || 'SIGTERM'));
+    const events = await this.#readEvents(id, Math.floor(wallMs) / 1000);
+    return events.some(
+      ({ Action, Actor }) => Action === 'kill' && Actor?.Attributes?.signal === signal,
+    );
+  }
+
+  /** `until` is a Unix time in seconds. The engine does not finish its response before that time. */
+  async #readEvents(id: string, until: number): Promise<ContainerEvent[]> {
+    const query = { since: 0, until, filters: { container: [id] } };
+    const events: ContainerEvent[] = [];
     await this.#request(async (docker, abortSignal) =>
-      forEachLine<{ readonly Action: string }>(
-        await docker.getEvents({ ...query, abortSignal }),
-        ({ Action }) => actions.push(Action),
+      forEachLine<ContainerEvent>(await docker.getEvents({ ...query, abortSignal }), (event) =>
+        events.push(event),
       ),
     );
-    return actions;
+    return events;
   }
 
   /** Pulls an image. Rejects with the error of the registry. */
@@ -628,6 +681,8 @@ export class DockerClient {
     let timer: Timer | undefined;
     try {
       this.#docker ??= await connect(this.socket, this.#agent);
+      // A request to an engine that hangs would keep the process alive.
+      if (this.#isClosed) throw new Error('the worker has stopped');
       const response = send(this.#docker, aborter.signal);
       return await new Promise((resolve, reject) => {
         response.then(resolve, reject);

@@ -46,4 +46,8 @@ export interface AttemptContext {
   readonly watchdog: Watchdog | null;
   /** Resolves when the engine responds again. */
   waitForEngine(): Promise<void>;
+  /** Whether the engine has failed to answer the executor's latest question. */
+  isEngineSilent(): boolean;
+  /** Makes the executor find out soon whether the engine responds. */
+  probeEngine(): void;
 }

@@ -18,6 +18,10 @@ import { ADDRESS_LABEL } from './networks/service-addresses.js';
 /** The smallest limits that Docker accepts. */
 const MIN_MEMORY_MIB = 6;
 const MIN_CPU_MILLIS = 10;
+/** The time between the stop signal and SIGKILL that an engine gives a container by default. */
+export const DEFAULT_STOP_SECONDS = 10;
+/** An interrupted job runs again anyway, so it should not delay a restart of Docker for long. */
+const MAX_JOB_STOP_SECONDS = 60;
 
 /** What an attempt has prepared for its container. */
 interface CreateOptions {
@@ -40,6 +44,12 @@ function getDefaultHostname(
   const name = toLocalName(application, instance.service);
   const isOwn = ({ readOnly, shared }: Mount): boolean => !readOnly && !shared;
   return [...context.volumes, ...mounts].some(isOwn) ? name : '';
+}
+
+/** How long the container may take to exit when the engine stops it, as Docker does at a restart. */
+function getStopSeconds({ stopTimeout, instance }: Assignment): number {
+  const seconds = Math.max(Math.ceil(stopTimeout / 1000), DEFAULT_STOP_SECONDS);
+  return instance === undefined ? Math.min(seconds, MAX_JOB_STOP_SECONDS) : seconds;
 }
 
 /** The body of the engine's `POST /containers/create`. `run` has passed the policy. */
@@ -93,6 +103,7 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
     WorkingDir: run.cwd ?? '',
     User: run.user ?? '',
     ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
+    StopTimeout: getStopSeconds(assignment),
     // The worker checks an instance itself.
     ...(instance && { Healthcheck: { Test: ['NONE'] } }),
     // A container inherits the labels of its image, so each one that is read back is always set.

@@ -7,7 +7,8 @@ import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
 import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
 import { isSecretId } from '../../../model/secret.js';
 import { isAdoptable } from '../../../model/service.js';
-import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { MonotonicTime } from '../../../model/time.js';
+import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
@@ -36,6 +37,7 @@ import {
   limitsMemory,
 } from './client.js';
 import type { AttemptContext } from './context.js';
+import { DEFAULT_STOP_SECONDS } from './create-request.js';
 import { findDigest } from './image.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
@@ -71,7 +73,7 @@ export interface ContainerExecutorOptions {
   readonly isNeeded: (epoch: number) => boolean;
   /** Called for each container of an earlier process. The callee must resume it with start(). */
   readonly onAdopted: (attempt: AdoptedAttempt) => void;
-  /** Called when `available`, `limitsMemory` or `networks.hasFirewall` changes. */
+  /** Called when `available`, `problems` or `networks.hasFirewall` changes. */
   readonly onChange: () => void;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -90,8 +92,8 @@ const LIST_TIMEOUT_MS = 5000;
 /** Longer, because the cluster gives up what is not adopted before the worker registers. */
 const FIRST_LIST_TIMEOUT_MS = 20_000;
 const LAST_SWEEP_MS = 10_000;
-/** The time between the stop signal and SIGKILL for a container that may not be adopted. */
-const REFUSED_STOP_SECONDS = 10;
+/** An engine that is silent for this long is reported. An ordinary restart is usually faster. */
+const SILENCE_REPORT_MS = 20_000;
 
 /**
  * Runs attempts in containers. It lists the containers of this worker at intervals, and removes
@@ -118,6 +120,9 @@ export class ContainerExecutor implements Executor {
   #reaper: ContainerReaper | null = null;
   /** null until it was asked for the first time. */
   #engineAvailable: boolean | null = null;
+  /** Null while the engine responds. */
+  #silentSince: MonotonicTime | null = null;
+  #isSilenceReported = false;
   #timer: Timer | null = null;
   #nextSweepAt = Number.POSITIVE_INFINITY;
   #sweeping: Promise<void> = Promise.resolve();
@@ -135,6 +140,21 @@ export class ContainerExecutor implements Executor {
   /** Whether the engine responds. */
   get available(): boolean {
     return this.#engineAvailable === true;
+  }
+
+  /** What the node's registration says about the engine's problems, which become alerts. */
+  get problems(): Pick<
+    RegisterBody,
+    'limitsContainerMemory' | 'silentEngine' | 'imageWithoutSpace'
+  > {
+    const image = this.images.withoutSpace;
+    return {
+      ...(!this.limitsMemory && { limitsContainerMemory: false }),
+      ...(this.#isSilenceReported && { silentEngine: this.#docker.socket }),
+      ...(image !== null && {
+        imageWithoutSpace: { image, ...(this.dataDir !== null && { directory: this.dataDir }) },
+      }),
+    };
   }
 
   /** Adopts the containers of an earlier process: now, or else as soon as the engine responds. */
@@ -181,6 +201,8 @@ export class ContainerExecutor implements Executor {
       isAdoptable: this.#outlivesWorker(assignment),
       isRestart: resources.instance?.isRestart === true,
       waitForEngine: () => this.#waitForEngine(),
+      isEngineSilent: () => !this.available,
+      probeEngine: () => this.#sweepWithin(SWEEP_SOON_MS),
       defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
       variables: {
         ...toEnvironment({ ...resources, volumes: inside }, inherited, config),
@@ -225,11 +247,16 @@ export class ContainerExecutor implements Executor {
   async close(isDetached: (epoch: number) => boolean): Promise<void> {
     this.#closed = true;
     this.#timer?.cancel();
-    await this.#sweeping;
-    if (!this.#engineAvailable) return this.#docker.close();
-    const swept = this.#sweep(isDetached).then(() => this.#reaper?.close());
-    await waitAtMost(this.#options.clock, LAST_SWEEP_MS, swept);
+    if (this.#engineAvailable !== false)
+      await waitAtMost(this.#options.clock, LAST_SWEEP_MS, this.#sweepLast(isDetached));
     this.#docker.close();
+  }
+
+  /** If the engine is down, the reaper stays, and removes the containers when the engine returns. */
+  async #sweepLast(isDetached: (epoch: number) => boolean): Promise<void> {
+    await this.#sweeping;
+    if (this.available) await this.#sweep(isDetached);
+    if (this.available) this.#reaper?.close();
   }
 
   #outlivesWorker({ instance, run, leaseDuration }: Assignment): boolean {
@@ -279,6 +306,7 @@ export class ContainerExecutor implements Executor {
   #waitForEngine(): Promise<void> {
     return new Promise((resolve) => {
       this.#engineWaiters.push(resolve);
+      this.networks.setEngineSilent(true);
       this.#sweepWithin(0);
     });
   }
@@ -311,7 +339,7 @@ export class ContainerExecutor implements Executor {
       listed = [];
       isAvailable = false;
       // Most machines have no engine, so its absence at the start is not a warning.
-      if (this.#engineAvailable !== false)
+      if (this.#engineAvailable !== false && !this.#closed)
         logger.log(
           this.#engineAvailable === null ? 'info' : 'warn',
           `the container engine at ${this.#docker.socket} does not respond: no containers are started here until it does`,
@@ -320,21 +348,45 @@ export class ContainerExecutor implements Executor {
     }
     const retained = listed.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH])));
     const unwanted = listed.filter((item) => !retained.includes(item));
-    const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.#docker.remove(Id)));
+    const removed = await Promise.allSettled(unwanted.map((each) => this.#remove(each)));
     for (const item of removed)
       if (item.status === 'rejected')
         logger.log('warn', 'a container could not be removed: the worker will try again', {
           error: String(item.reason),
         });
     for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
+    this.networks.setEngineSilent(!isAvailable);
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;
     if (isAvailable && !wasAvailable) void this.#readInfo();
-    if (isAvailable !== wasAvailable || hadFirewall !== this.networks.hasFirewall) onChange();
+    const wasReported = this.#isSilenceReported;
+    this.#trackSilence();
+    if (
+      isAvailable !== wasAvailable ||
+      wasReported !== this.#isSilenceReported ||
+      hadFirewall !== this.networks.hasFirewall
+    )
+      onChange();
     if (isAvailable) await this.networks.sweep(retained);
     const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
+  }
+
+  /** Most machines have no engine, so silence is a problem only where an engine has worked before. */
+  #trackSilence(): void {
+    const nowMs = this.#options.clock.nowMs();
+    this.#silentSince = this.available ? null : (this.#silentSince ?? nowMs);
+    const hasWorked = this.#hasAdopted || this.images.hasAny;
+    this.#isSilenceReported =
+      hasWorked && nowMs - (this.#silentSince ?? nowMs) >= SILENCE_REPORT_MS;
+  }
+
+  async #remove({ Id, State }: ContainerSummary): Promise<void> {
+    // Podman would wait for the container's whole stop timeout (findings/podman-forced-removal.sh).
+    if (State === 'running' && (await this.#docker.isPodman()))
+      await this.#docker.stop(Id, DEFAULT_STOP_SECONDS);
+    await this.#docker.remove(Id);
   }
 
   async #readInfo(): Promise<void> {
@@ -417,7 +469,7 @@ export class ContainerExecutor implements Executor {
       if (error instanceof PolicyError) {
         const message = `the container of ${Labels['quorate.task']} is not adopted: ${error.message}`;
         this.#options.logger.log('warn', message, { code: error.code });
-        await this.#docker.stop(Id, REFUSED_STOP_SECONDS).catch(() => {});
+        await this.#docker.stop(Id, DEFAULT_STOP_SECONDS).catch(() => {});
       }
       return null;
     }

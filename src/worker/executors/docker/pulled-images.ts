@@ -1,10 +1,15 @@
 import { readFileSync } from 'node:fs';
 import { replaceFileSync } from '../../../../storage/files.js';
 import type { MonotonicTime, WallTime } from '../../../model/time.js';
-import { MAX_REPORTED_IMAGES, normalizeImageName } from '../../../protocol/image-name.js';
+import {
+  MAX_REPORTED_IMAGES,
+  normalizeImageName,
+  splitImageName,
+} from '../../../protocol/image-name.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { DockerClient, ImageDetails } from './client.js';
+import type { ImageAdvisor } from './image-advisor.js';
 
 interface PulledImage {
   /** The normalized tags and digests that the worker's pulls gave it. A tag may have moved since. */
@@ -17,12 +22,20 @@ interface PulledImage {
 
 interface Options {
   readonly imageRetentionMs: number;
+  /** Called when `withoutSpace` changes. */
+  readonly onChange: () => void;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
-/** Resolves to those of the names that the cluster does not need. */
-type SelectUnneeded = (names: string[]) => Promise<readonly string[]>;
+/** An image that no container uses. */
+interface UnusedImage {
+  readonly id: string;
+  readonly image: PulledImage;
+  readonly tags: readonly string[];
+  /** The names under which a task would get this image. */
+  readonly names: readonly string[];
+}
 
 /** The longest retention on a nearly full disk, and how often the engine is asked what is in use. */
 const SHORT_RETENTION_MS = 60_000;
@@ -30,6 +43,11 @@ const SHORT_RETENTION_MS = 60_000;
 /** How far the time of an image's last use may lag in the file. */
 const MAX_UNSAVED_MS = 300_000;
 
+/** How long the worker reports an image that had no space, unless a later try succeeds. */
+const NO_SPACE_REPORT_MS = 3_600_000;
+const NO_SPACE = /no space left on device|disk quota exceeded/i;
+
+const toRepository = (name: string): string => splitImageName(normalizeImageName(name)).repository;
 const isUnsaved = ({ usedAt, savedUsedAt }: PulledImage): boolean =>
   savedUsedAt === undefined || usedAt - savedUsedAt > MAX_UNSAVED_MS;
 const isDigest = (name: string): boolean => name.includes('@');
@@ -44,10 +62,28 @@ export class PulledImages {
   readonly #byId = new Map<string, PulledImage>();
   #file: string | undefined;
   #nextPassAt = Number.NEGATIVE_INFINITY;
+  #advisor: ImageAdvisor | null = null;
+  #removalCount = 0;
+  #withoutSpace: { readonly image: string; readonly at: MonotonicTime } | null = null;
 
   constructor(docker: DockerClient, options: Options) {
     this.#docker = docker;
     this.#options = options;
+  }
+
+  /** Whether this worker, or an earlier process of it, has pulled an image that is still there. */
+  get hasAny(): boolean {
+    return this.#byId.size > 0;
+  }
+
+  /** The latest image for which the engine had no space, although old images had been removed. */
+  get withoutSpace(): string | null {
+    return this.#withoutSpace?.image ?? null;
+  }
+
+  /** No image is removed without an advisor. Each session with a leader brings a new advisor. */
+  setAdvisor(advisor: ImageAdvisor): void {
+    this.#advisor = advisor;
   }
 
   /** Reads the list of an earlier process. Without one, the images of that process stay. */
@@ -69,7 +105,9 @@ export class PulledImages {
   /** Runs `pull`, and records its image unless the engine had it from somebody else. */
   async track(name: string, pull: () => Promise<void>): Promise<void> {
     const before = await this.#docker.listImages();
-    await pull();
+    await this.withSpace(name, pull);
+    if (this.withoutSpace !== null && toRepository(this.withoutSpace) === toRepository(name))
+      this.#setWithoutSpace(null);
     const { Id, RepoDigests } = await this.#docker.inspectImage(normalizeImageName(name));
     if (Id === undefined) return;
     const known = this.#byId.get(Id)?.names;
@@ -88,48 +126,114 @@ export class PulledImages {
     if (image !== undefined) image.usedAt = this.#options.clock.nowMs();
   }
 
-  /** Removes the images that are old and not needed, unless that was just done. Never rejects. */
-  async removeOld(isDiskLow: boolean, selectUnneeded: SelectUnneeded): Promise<void> {
-    const { clock, logger, imageRetentionMs } = this.#options;
-    if (this.#byId.size === 0 || clock.nowMs() < this.#nextPassAt) return;
-    const shortMs = Math.min(imageRetentionMs, SHORT_RETENTION_MS);
-    this.#nextPassAt = Number.POSITIVE_INFINITY;
-    const count = this.#byId.size;
-    await this.#removeUnusedSince(
-      clock.nowMs() - (isDiskLow ? shortMs : imageRetentionMs),
-      selectUnneeded,
-    ).catch(({ message }: Error) =>
-      logger.log('info', 'old images could not be listed', { error: message }),
-    );
-    if (this.#byId.size !== count || [...this.#byId.values()].some(isUnsaved)) this.#save();
-    this.#nextPassAt = clock.nowMs() + shortMs;
-  }
-
-  async #removeUnusedSince(since: MonotonicTime, selectUnneeded: SelectUnneeded): Promise<void> {
-    const { clock, logger } = this.#options;
-    const old = await this.#listUnusedSince(since);
-    if (old.length === 0) return;
-    const unneeded = new Set(await selectUnneeded(old.flatMap(({ names }) => names)));
-    for (const { id, image, tags, names } of old) {
-      if (image.usedAt >= since || this.#byId.get(id) !== image) continue;
-      image.usedAt = clock.nowMs();
-      if (!names.every((name) => unneeded.has(name))) continue;
+  /**
+   * Runs a call that needs space on the engine's disk for the image `name`. While the call fails for
+   * lack of space, old images are removed and the call is repeated. Nobody knows how much space is
+   * missing, and each try may download the image again, so each round removes twice as many images.
+   */
+  async withSpace<Result>(name: string, call: () => Promise<Result>): Promise<Result> {
+    for (let batchSize = 1; ; batchSize *= 2) {
+      // Another attempt may make room at the same time, so its removals count too.
+      const countBefore = this.#removalCount;
       try {
-        // An engine refuses to remove an image by its id while it has several tags.
-        for (const name of [...tags.slice(1), id]) await this.#docker.removeImage(name);
-        this.#byId.delete(id);
-        logger.log('info', 'an old image was removed', { image: image.names[0] });
+        const result = await call();
+        if (this.withoutSpace === name) this.#setWithoutSpace(null);
+        return result;
       } catch (error) {
-        logger.log('info', 'an old image could not be removed', {
-          id,
-          error: (error as Error).message,
-        });
+        if (!(error instanceof Error && NO_SPACE.test(error.message))) throw error;
+        const { unneeded, older } = await this.#listRemovable();
+        for (const each of [...unneeded, ...older])
+          if (this.#removalCount < countBefore + batchSize) await this.#remove(each);
+        if (this.#removalCount > countBefore) continue;
+        this.#setWithoutSpace(name);
+        error.message +=
+          ". No further old image can be removed: free some space on the engine's disk";
+        throw error;
       }
     }
   }
 
-  /** As many as fit into a report, each with the names under which a task would get it. */
-  async #listUnusedSince(since: MonotonicTime) {
+  #setWithoutSpace(image: string | null): void {
+    const hasChanged = image !== this.withoutSpace;
+    this.#withoutSpace = image === null ? null : { image, at: this.#options.clock.nowMs() };
+    if (hasChanged) this.#options.onChange();
+  }
+
+  /**
+   * Removes the images that are old and not needed, unless that was just done. While the disk is
+   * low, it also removes the images of older versions of services. Never rejects.
+   */
+  async removeOld(): Promise<void> {
+    const { clock, logger, imageRetentionMs } = this.#options;
+    const advisor = this.#advisor;
+    if (this.#withoutSpace !== null && clock.nowMs() - this.#withoutSpace.at > NO_SPACE_REPORT_MS)
+      this.#setWithoutSpace(null);
+    if (advisor === null || this.#byId.size === 0 || clock.nowMs() < this.#nextPassAt) return;
+    const shortMs = Math.min(imageRetentionMs, SHORT_RETENTION_MS);
+    this.#nextPassAt = Number.POSITIVE_INFINITY;
+    const count = this.#byId.size;
+    try {
+      const retentionMs = advisor.isDiskLow() ? shortMs : imageRetentionMs;
+      await this.#removeUnusedSince(clock.nowMs() - retentionMs, advisor);
+      const older = advisor.isDiskLow() ? (await this.#listRemovable()).older : [];
+      for (const each of older) if (advisor.isDiskLow()) await this.#remove(each);
+    } catch (error) {
+      logger.log('info', 'old images could not be listed', { error: (error as Error).message });
+    }
+    if (this.#byId.size !== count || [...this.#byId.values()].some(isUnsaved)) this.#save();
+    this.#nextPassAt = clock.nowMs() + shortMs;
+  }
+
+  async #removeUnusedSince(since: MonotonicTime, advisor: ImageAdvisor): Promise<void> {
+    const old = await this.#listUnusedSince(since);
+    if (old.length === 0) return;
+    const unneeded = new Set((await advisor.judge(old.flatMap(({ names }) => names))).unneeded);
+    for (const each of old) {
+      const { id, image, names } = each;
+      if (image.usedAt >= since || this.#byId.get(id) !== image) continue;
+      image.usedAt = this.#options.clock.nowMs();
+      if (names.every((name) => unneeded.has(name))) await this.#remove(each);
+    }
+  }
+
+  /**
+   * Lists the images that may go when space is short, however recently they were used: those that
+   * nothing needs, and those that only older versions of services need. Each list is oldest first.
+   */
+  async #listRemovable(): Promise<{ unneeded: UnusedImage[]; older: UnusedImage[] }> {
+    const unused = await this.#listUnusedSince(Number.POSITIVE_INFINITY);
+    if (this.#advisor === null || unused.length === 0) return { unneeded: [], older: [] };
+    const verdict = await this.#advisor.judge(unused.flatMap(({ names }) => names));
+    const allowed = new Set([...verdict.unneeded, ...verdict.older]);
+    const getRank = ({ names }: UnusedImage): number =>
+      Math.max(-1, ...names.map((name) => verdict.older.indexOf(name)));
+    const removable = unused
+      .filter(({ names }) => names.every((name) => allowed.has(name)))
+      .map((each) => ({ ...each, rank: getRank(each) }))
+      .sort((a, b) => a.rank - b.rank || a.image.usedAt - b.image.usedAt);
+    return {
+      unneeded: removable.filter(({ rank }) => rank < 0),
+      older: removable.filter(({ rank }) => rank >= 0),
+    };
+  }
+
+  /** Never rejects. */
+  async #remove({ id, image, tags }: UnusedImage): Promise<void> {
+    const { logger } = this.#options;
+    try {
+      // An engine refuses to remove an image by its id while it has several tags.
+      for (const name of [...tags.slice(1), id]) await this.#docker.removeImage(name);
+      this.#byId.delete(id);
+      this.#removalCount++;
+      logger.log('info', 'an old image was removed', { image: image.names[0] });
+    } catch (error) {
+      const fields = { id, error: (error as Error).message };
+      logger.log('info', 'an old image could not be removed', fields);
+    }
+  }
+
+  /** Lists as many images as fit into a report. */
+  async #listUnusedSince(since: MonotonicTime): Promise<UnusedImage[]> {
     const recorded = [...this.#byId];
     const present = new Map(
       (await this.#docker.listImages()).map((each) => [each.Id, listTags(each)]),
@@ -145,7 +249,7 @@ export class PulledImages {
       }
       if (used.has(id)) image.usedAt = this.#options.clock.nowMs();
       const names = [...tags, ...image.names.filter(isDigest)];
-      if (image.usedAt >= since || names.length > room) return [];
+      if (used.has(id) || image.usedAt >= since || names.length > room) return [];
       room -= names.length;
       return [{ id, image, tags, names }];
     });

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { ApplicationHosts } from '../../../../model/addresses.js';
 import type { ContainerRun } from '../../../../model/model.js';
+import { groupBy } from '../../../../model/multimap.js';
 import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
 import type { InstanceOptions } from '../../../../model/service.js';
 import type { Logger } from '../../../../shared/logger.js';
@@ -50,6 +51,8 @@ interface Member {
   readonly network: string;
   /** null unless it is an instance. */
   readonly service: string | null;
+  /** The host names under which the other containers find it. */
+  readonly aliases: readonly string[];
   readonly addresses: ServiceAddresses;
   readonly extraHosts: readonly string[];
   readonly version: number;
@@ -75,6 +78,9 @@ export class ApplicationNetworks {
   readonly #unsettled = new Set<string>();
   /** The changes of this worker are made one at a time. */
   #changes: Promise<unknown> = Promise.resolve();
+  /** The hosts files have their own queue, because a change may wait long for a silent engine. */
+  #fileChanges: Promise<unknown> = Promise.resolve();
+  #isEngineSilent = false;
   #isPodman = false;
   #hasFirewall = true;
   /** Podman's bridges that had no rules at the last inspection. */
@@ -140,6 +146,7 @@ export class ApplicationNetworks {
     const member: Member = {
       application,
       service,
+      aliases: [...new Set([service, hostname])].filter((each) => each !== null),
       addresses,
       extraHosts,
       version,
@@ -149,11 +156,11 @@ export class ApplicationNetworks {
     };
     const handOver = (): Promise<void> => {
       this.#unsettled.add(name);
-      return this.#tryChange(() => this.#settle());
+      return this.#tryChange(() => this.#settle().finally(writeFiles));
     };
     const membership: NetworkMembership = {
       name,
-      aliases: [...new Set([service, hostname])].filter((each) => each !== null),
+      aliases: member.aliases,
       address: null,
       prepare: () =>
         this.#enqueue(async () => {
@@ -177,12 +184,13 @@ export class ApplicationNetworks {
         if (address === member.healthyAddress) return;
         member.healthyAddress = address;
         if (address !== null) void handOver();
-        void this.#tryChange(writeFiles);
+        // A healthy instance is listed after the handover, which may give it another address.
+        if (address === null || this.#isEngineSilent) void this.#logFailure(writeFiles());
       },
       leave: () => {
         this.#members.delete(membership);
         if (service === null) return;
-        void this.#tryChange(writeFiles);
+        void this.#logFailure(writeFiles());
         void handOver();
       },
     };
@@ -195,7 +203,14 @@ export class ApplicationNetworks {
   /** Gives running and later containers these names. `isComplete`: no other application is here. */
   setHosts(hosts: ApplicationHosts, isComplete: boolean): void {
     this.#files.set(hosts, isComplete);
-    void this.#tryChange(() => this.#writeFiles((each) => Object.hasOwn(hosts, each)));
+    void this.#logFailure(this.#writeFiles((each) => Object.hasOwn(hosts, each)));
+  }
+
+  /** Docker's DNS server is a part of its daemon, so the files must stand in while that is down. */
+  setEngineSilent(isSilent: boolean): void {
+    if (isSilent === this.#isEngineSilent) return;
+    this.#isEngineSilent = isSilent;
+    void this.#logFailure(this.#writeFiles(() => true));
   }
 
   /**
@@ -206,11 +221,10 @@ export class ApplicationNetworks {
     const kept = containers.map(({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1]);
     return this.#tryChange(async () => {
       await this.#removeUnused();
-      await this.#files.prune(
-        (application) =>
-          kept.includes(application) ||
-          [...this.#members.values()].some((each) => each.application === application),
-      );
+      const isUsed = (application: string): boolean =>
+        kept.includes(application) ||
+        [...this.#members.values()].some((each) => each.application === application);
+      await this.#changeFiles(() => this.#files.prune(isUsed));
       await this.#writeFiles(() => true);
       await this.#settle();
     });
@@ -221,31 +235,44 @@ export class ApplicationNetworks {
     for (const each of this.#members.values())
       if (isWanted(each.application))
         readers.set(`${each.application} ${each.service} ${each.extraHosts}`, each);
-    for (const reader of readers.values()) await this.#writeFile(reader);
+    await Promise.all(Array.from(readers.values(), (reader) => this.#writeFile(reader)));
+  }
+
+  async #writeFile(reader: Member): Promise<string> {
+    const extra = await this.#resolveExtraHosts(reader);
+    return this.#changeFiles(() =>
+      this.#files.write(reader.application, reader.service, this.#listLocalHosts(reader), extra),
+    );
   }
 
   /**
-   * The engine's DNS lists the first address of every running instance. While one of a service is
-   * not healthy, or should be reached at another address, the file overrides that. The reader's own
-   * service is left to the engine, because an instance that starts may listen on its name, or check
-   * itself by it.
+   * Returns the healthy instances that the reader's file lists. A name that is not in the file is
+   * left to the engine's DNS server, which returns the first address of every running instance, in
+   * an order that spreads the clients. The file lists a name in these cases:
+   *
+   * - The name has one instance. The name then works without any gap when Docker stops.
+   * - One of its instances is not healthy, or should be reached at another address.
+   * - The engine is silent, so that its DNS server may be gone.
+   *
+   * The reader's own names are listed only in the last case, because an instance that starts may
+   * listen on its name, or check itself by that name.
    */
-  async #writeFile(reader: Member): Promise<string> {
-    const { application, service } = reader;
-    const extra = await this.#resolveExtraHosts(reader);
-    const others = [...this.#members.values()].filter(
-      (each) => each.application === application && each.service !== service,
+  #listLocalHosts(reader: Member): { name: string; host: string }[] {
+    const entries = [...this.#members.values()].flatMap(
+      ({ application, service, aliases, healthyAddress: first, addresses }) => {
+        if (application !== reader.application || service === null) return [];
+        const host = first && addresses.toListed(service, first);
+        return aliases.map((name) => ({ name, service, first, host }));
+      },
     );
-    const entries = others.flatMap(({ service: name, healthyAddress: first, addresses }) =>
-      name === null ? [] : { name, first, host: first && addresses.toListed(name, first) },
-    );
-    const overridden = new Set(
-      entries.filter(({ first, host }) => host === null || host !== first).map(({ name }) => name),
-    );
-    const healthy = entries.flatMap(({ name, host }) =>
-      host !== null && overridden.has(name) ? { name, host } : [],
-    );
-    return this.#files.write(application, service, healthy, extra);
+    return [...groupBy(entries, ({ name }) => name)].flatMap(([name, instances]) => {
+      const isOwn = instances.some(({ service }) => service === reader.service);
+      const overridesDns =
+        instances.length === 1 ||
+        instances.some(({ first, host }) => host === null || host !== first);
+      if (!this.#isEngineSilent && (isOwn || !overridesDns)) return [];
+      return instances.flatMap(({ host }) => (host === null ? [] : { name, host }));
+    });
   }
 
   async #resolveExtraHosts(member: Member) {
@@ -272,8 +299,18 @@ export class ApplicationNetworks {
     return result;
   }
 
+  #changeFiles<Result>(change: () => Promise<Result>): Promise<Result> {
+    const result = this.#fileChanges.then(change);
+    this.#fileChanges = result.catch(() => {});
+    return result;
+  }
+
   #tryChange(change: () => Promise<void>): Promise<void> {
-    return this.#enqueue(change).catch(({ message }: Error) => {
+    return this.#logFailure(this.#enqueue(change));
+  }
+
+  #logFailure(change: Promise<void>): Promise<void> {
+    return change.catch(({ message }: Error) => {
       const text = 'the networks of applications could not be updated: the worker will try again';
       this.#logger.log('warn', text, { error: message });
     });

@@ -59,5 +59,9 @@ install_nightly_tools() {
     strace=strace redis-server=redis-server git=git docker-compose=docker-compose
   install_from_conda_forge nightly etcd gitea coredns kubernetes-server=1.34 kubernetes-client
   PATH=$PATH:$scratch/nightly/bin
+  install_from_debian prometheus-alertmanager=prometheus-alertmanager
+  install_from_conda_forge receivers ntfy
+  PATH=$PATH:$scratch/receivers/bin
+  REQUIRED_TOOLS+=' alertmanager ntfy'
   REQUIRED_TOOLS+=' wine etcd gitea coredns kubelet kube-apiserver'
 }

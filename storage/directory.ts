@@ -25,6 +25,8 @@ import { StorageError } from './storage.js';
  *   in-doubt   means that a dropped end may have been acknowledged; exists until the head has
  *              recorded that doubt
  *   last-write what a start found wrong with the last write, for an alert (torn-tails.ts)
+ *   no-leader  the notifications that this manager has sent while it saw no leader
+ *              (src/manager/notify/leaderless.ts)
  *   db.damaged the damaged database, kept until the other managers have restored its data
  *   db.lock    exists while db/ is being moved (prepareLockDirectory)
  */

@@ -135,6 +135,7 @@ const LAYERS: Record<string, readonly string[]> = {
     'backup',
     'summaries',
     'alerts',
+    'notify',
     'api',
     'bootstrap',
     'metrics',

@@ -216,6 +216,11 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
       load: () => import('./commands/config.js'),
     },
     {
+      name: 'notify',
+      summary: 'list, add, test, mute or remove the channels that get alerts',
+      load: () => import('./commands/notify.js'),
+    },
+    {
       name: 'prometheus',
       summary: 'write a configuration for Prometheus',
       load: () => import('./commands/prometheus.js'),

@@ -125,6 +125,7 @@ export class Caller {
     route:
       | 'deleteBackup'
       | 'deleteTask'
+      | 'removeChannel'
       | 'removeNode'
       | 'removeSchedule'
       | 'removeManager'

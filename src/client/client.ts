@@ -30,6 +30,7 @@ import { toQuery } from './request.js';
 import { ApplicationsApi } from './resources/applications.js';
 import { BackupsApi } from './resources/backups.js';
 import { CaApi } from './resources/ca.js';
+import { ChannelsApi } from './resources/channels.js';
 import { ClusterApi } from './resources/cluster.js';
 import { ManagersApi } from './resources/managers.js';
 import { NodesApi } from './resources/nodes.js';
@@ -91,6 +92,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly secrets: SecretsApi;
   /** The store for backups, and the backups in it. */
   readonly backups: BackupsApi;
+  /** The channels to which the cluster sends notifications. */
+  readonly channels: ChannelsApi;
   /** The workers that have joined the cluster. */
   readonly nodes: NodesApi;
   /** The members of the Raft cluster. */
@@ -122,6 +125,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.volumes = new VolumesApi(caller);
     this.backups = new BackupsApi(caller);
     this.secrets = new SecretsApi(caller);
+    this.channels = new ChannelsApi(caller);
     this.nodes = new NodesApi(caller, this);
     this.managers = new ManagersApi(caller);
     this.tokens = new TokensApi(caller);

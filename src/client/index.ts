@@ -10,6 +10,7 @@ export type {
   BackupStoreView,
   SetBackupStoreResult,
 } from '../protocol/schemas/backups.js';
+export type { ChannelDefinition, ChannelView, DeliveryView } from '../protocol/schemas/channels.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type { AuditEvent } from '../protocol/schemas/events.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';
@@ -76,6 +77,7 @@ export {
 export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
 export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';
 export type { CaApi } from './resources/ca.js';
+export type { ChannelsApi } from './resources/channels.js';
 export type { ClusterApi } from './resources/cluster.js';
 export type { ManagersApi } from './resources/managers.js';
 export type { NodesApi } from './resources/nodes.js';

@@ -85,6 +85,11 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'schedule.active': 'is active',
   'schedule.paused': 'is paused',
   'schedule.removed': 'was removed',
+  'channel.set': 'was set',
+  'channel.changed': 'was tested',
+  'channel.muted': 'is muted',
+  'channel.unmuted': 'is no longer muted',
+  'channel.removed': 'was removed',
   'manager.changed': 'was changed',
 };
 

@@ -21,6 +21,9 @@ import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { syncCas } from './bootstrap/keyring.js';
 import { newConsoleKey } from './keys/console.js';
 import type { ManagerContext } from './lifecycle.js';
+import { createNoticeFile } from './notify/leaderless.js';
+import { Notifier } from './notify/notifier.js';
+import { createHttpSend } from './notify/send.js';
 import type { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
 import type { ReplicaParts } from './start-replica.js';
@@ -58,9 +61,24 @@ export function createApi(
   const storeBackups = new StoreBackups({ replica, clock, version, logger, random });
   lifecycle.onStop(() => storeBackups.stop());
   const workerRequests = new WorkerRequests(clock);
-  const handlers = createHandlers({
+  const alertSources = {
     replica,
     config,
+    backups,
+    storeBackups,
+    ...reportLastWrite(context, replica),
+  };
+  const notifier = new Notifier({
+    sources: alertSources,
+    send: createHttpSend(version),
+    notices: createNoticeFile(config.directory),
+    clock,
+    logger,
+  });
+  lifecycle.onStop(() => notifier.stop());
+  const handlers = createHandlers({
+    ...alertSources,
+    notifier,
     call,
     workerRequests,
     clock,
@@ -69,9 +87,6 @@ export function createApi(
     version,
     retire,
     ring: keyring,
-    backups,
-    storeBackups,
-    ...reportLastWrite(context, replica),
   });
   if (keyring !== null) {
     const record = (serial: string) =>
@@ -91,7 +106,13 @@ export function createApi(
   const replies = new Replies(logger, clock, work, config.limits.maxBodyBytes);
   const shared = { handlers, work, authorizer, bodies, replies, clock };
   const servers: HttpStats[] = [];
-  const metrics = loadMetricsOnDemand(context, parts, { replies, backups, storeBackups, servers });
+  const metrics = loadMetricsOnDemand(context, parts, {
+    replies,
+    backups,
+    storeBackups,
+    servers,
+    notifier,
+  });
   return { shared, local: new LocalServer(shared), gateway, consoleKey, servers, metrics };
 }
 
@@ -177,9 +198,10 @@ function loadMetricsOnDemand(
     backups: BackupSchedule | null;
     storeBackups: StoreBackups;
     servers: readonly HttpStats[];
+    notifier: Notifier;
   },
 ): Api['metrics'] {
-  const { replies, backups, storeBackups, servers } = sources;
+  const { replies, backups, storeBackups, servers, notifier } = sources;
   let page: MetricsPage | null = null;
   return async () => {
     const { createMetrics } = await import('./metrics/create-metrics.js');
@@ -190,6 +212,7 @@ function loadMetricsOnDemand(
       transport,
       backups,
       storeBackups,
+      notifier,
       http: () => (servers.length === 0 ? null : servers.reduce(addStats)),
       writeSeconds,
       disk,

@@ -9,7 +9,8 @@ export type AlertSubjectKind =
   | 'task'
   | 'workflow'
   | 'flag'
-  | 'controller';
+  | 'controller'
+  | 'channel';
 
 /**
  * `level` is the usual level of the alerts with this code. `isSent` says whether a notification
@@ -48,6 +49,7 @@ export const ALERT_KINDS = {
   backupStoreFailing: { level: 'warn', subject: null, isSent: false, next: 'backup store' },
   backupOverdue: { level: 'bad', subject: null, isSent: true, next: 'backup store' },
   backupsNotDeleted: { level: 'warn', subject: null, isSent: false, next: 'backup store' },
+  channelFailing: { level: 'bad', subject: 'channel', isSent: true, next: 'notify test SUBJECT' },
   diskLow: { level: 'warn', subject: 'manager', isSent: true, next: 'managers' },
   snapshotTooLarge: { level: 'bad', subject: 'manager', isSent: true, next: 'managers' },
   disksFull: { level: 'bad', subject: null, isSent: true, next: 'managers' },
@@ -70,6 +72,7 @@ export const ALERT_KINDS = {
   workflowFailed: { level: 'bad', subject: 'workflow', isSent: true, next: 'workflows SUBJECT' },
   scheduleFailing: { level: 'bad', subject: 'schedule', isSent: true, next: 'schedules SUBJECT' },
   serviceDegraded: { level: 'bad', subject: 'service', isSent: true, next: 'services SUBJECT' },
+  serviceCrashLooping: { level: 'bad', subject: 'service', isSent: true, next: 'services SUBJECT' },
   serviceBlocked: { level: 'warn', subject: 'service', isSent: false, next: 'services SUBJECT' },
   proxySilent: { level: 'bad', subject: null, isSent: true, next: 'services logs traefik.proxy' },
   serviceMemoryHigh: { level: 'warn', subject: 'service', isSent: true, next: 'services SUBJECT' },

@@ -2,6 +2,7 @@ import type { CertificateAuthority, Login, Token, WorkerCredential } from './acc
 import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
 import type { StoreAddress, StoredBackup, StoreSettings } from './backup.js';
+import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
 import type { HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
@@ -24,7 +25,7 @@ import type {
   ServiceSettings,
 } from './service.js';
 import type { ClusterSettings } from './settings.js';
-import type { ClusterTime } from './time.js';
+import type { ClusterTime, WallTime } from './time.js';
 import type { ClusterVersion } from './versions.js';
 import type { VolumeRef } from './volume.js';
 
@@ -262,6 +263,19 @@ type CommandBody =
   /** Removes all CAs but the newest. */
   | { readonly type: 'pruneCa' }
   /** Sets the public key with which backups encrypt the CAs. */
+  | {
+      readonly type: 'putChannel';
+      readonly settings: ChannelSettings;
+      readonly target: ChannelTarget;
+    }
+  | { readonly type: 'removeChannel'; readonly id: string }
+  /** The leader stores what it has seen and sent. `id` is the name of the channel. */
+  | ({ readonly type: 'recordChannel'; readonly id: string } & Pick<
+      Channel,
+      'revision' | 'problems' | 'lastDelivery'
+    >)
+  /** `until` is a date. Null ends the mute. */
+  | { readonly type: 'muteChannels'; readonly until: WallTime | null }
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /**
    * Sets the store for backups, or removes it if `settings` is null. `publicKey` is the public half
@@ -537,6 +551,8 @@ export type Outcome =
   | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'volumeNotFound'; readonly id: string }
   | { readonly code: 'volumeConflict'; readonly id: string; readonly reason: string }
+  | { readonly code: 'channelNotFound'; readonly id: string }
+  | { readonly code: 'tooManyChannels' }
   | { readonly code: 'secretNotFound'; readonly id: string }
   | { readonly code: 'secretUnset'; readonly id: string }
   | { readonly code: 'secretConflict'; readonly id: string; readonly reason: string }

@@ -17,6 +17,7 @@ const STATES = {
   instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
   volume: ['creating', 'created', 'deleting', 'changed'],
   secret: ['set', 'reverted', 'changed', 'removed'],
+  channel: ['set', 'muted', 'unmuted', 'changed', 'removed'],
   registry: ['changed'],
   token: [...ROLES, 'changed', 'removed'],
   manager: ['changed'],
@@ -60,6 +61,7 @@ export const OTHER_ACTIONS = [
   'workflow',
   'exec',
   'setRegistry',
+  'testChannel',
 ] as const;
 /** The type of a command that can change something, a ManagerAction, or another cause. */
 export type EventAction =
@@ -71,6 +73,7 @@ export type EventAction =
       | 'planVersion'
       | 'expireOldLeases'
       | 'recordBackup'
+      | 'recordChannel'
       | 'tick'
     >
   | ManagerAction

@@ -76,6 +76,8 @@ export const RULES = {
   lastAttemptHold: { since: 2 },
   /** The leader fills in `${cluster.managers}` when it starts a task (cluster-managers.ts). */
   managersFilledAtStart: { since: 5 },
+  /** The commands for notification channels exist (commands/channels.ts). */
+  notifications: { since: 5 },
   /** A result stores when the lines of its output arrived (output-times.ts). */
   outputTimes: { since: 4 },
   /** The retry of a step in its slot waits for rate limits and holds (history/retry-limits.ts). */

@@ -27,6 +27,7 @@ export const API_ERRORS = {
   execNotAllowed: { status: 403, title: 'The worker runs no commands in instances' },
   execUnavailable: { status: 409, title: 'The command cannot be started now' },
   execInterrupted: { status: 410, title: 'The command was interrupted' },
+  channelNotFound: { status: 404, title: 'There is no such notification channel' },
   secretNotFound: { status: 404, title: 'There is no such secret' },
   secretUnset: { status: 409, title: 'A secret of the application has no value' },
   secretConflict: { status: 409, title: 'The secret does not allow this change' },

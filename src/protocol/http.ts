@@ -7,6 +7,7 @@ import { type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
 import * as backups from './schemas/backups.js';
+import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
 import * as events from './schemas/events.js';
@@ -368,6 +369,11 @@ const ROWS = {
   setSecrets: { body: secrets.SetSecretsBodySchema, response: secrets.SetSecretsResultSchema },
   revertSecret: { body: secrets.RevertSecretBodySchema, response: secrets.SecretViewSchema },
   removeSecret: { response: RevisionSchema },
+  listChannels: { response: channels.ChannelsResponseSchema },
+  putChannel: { body: channels.ChannelDefinitionSchema, response: channels.ChannelViewSchema },
+  removeChannel: { response: RevisionSchema },
+  testChannel: { response: channels.DeliveryViewSchema },
+  muteChannels: { body: channels.MuteBodySchema, response: channels.MuteResponseSchema },
   listVolumes: { query: read, response: volumes.VolumesResponseSchema },
   getVolume: { query: read, response: volumes.VolumeViewSchema },
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },

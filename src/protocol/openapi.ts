@@ -6,6 +6,7 @@ import { RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
 import * as backups from './schemas/backups.js';
+import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
 import * as event from './schemas/events.js';
@@ -35,6 +36,7 @@ const EXPORTS = {
   ...backups,
   ...queue,
   ...schedule,
+  ...channels,
   ...secrets,
   ...common,
   ...runs,

@@ -1,6 +1,7 @@
 import { allows, type Rights } from '../model/permissions.js';
 import { accessRoutes } from './routes/access.js';
 import { backupRoutes } from './routes/backups.js';
+import { channelRoutes } from './routes/channels.js';
 import { clusterRoutes } from './routes/cluster.js';
 import { eventRoutes } from './routes/events.js';
 import { nodeRoutes } from './routes/nodes.js';
@@ -31,6 +32,7 @@ export const RESOURCES = {
   },
   cluster: { routes: clusterRoutes, description: 'Managers, settings and backups' },
   backups: { routes: backupRoutes, description: 'Backups in an S3-compatible store' },
+  channels: { routes: channelRoutes, description: 'Where notifications about alerts are sent' },
   access: { routes: accessRoutes, description: 'Tokens and certificates' },
   events: { routes: eventRoutes, description: 'What happened, and who did it' },
 };
@@ -47,6 +49,7 @@ export const routes = {
   ...nodeRoutes,
   ...clusterRoutes,
   ...backupRoutes,
+  ...channelRoutes,
   ...accessRoutes,
   ...eventRoutes,
 } as const;

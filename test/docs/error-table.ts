@@ -196,6 +196,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'No volume has this name, or the volume is in a queue that your token cannot see',
     'Run `quorate volumes` to list the volumes',
   ],
+  channelNotFound: [
+    'api',
+    'The cluster has no notification channel with this name',
+    'Run `quorate notify` to list the channels',
+  ],
   secretNotFound: [
     'api',
     'The application has no secret with this name',

@@ -552,6 +552,16 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
   },
   removeSecret: { weight: 0.3, request: (_, { one }) => byId(one('shop:A', 'shop:B')) },
 
+  putChannel: {
+    weight: 0.3,
+    request: (_, { one }) => ({
+      body: { name: one('a', 'b'), format: one('slack', 'ntfy'), url: 'https://example.com' },
+    }),
+  },
+  testChannel: { weight: 0.1, request: (_, { one }) => byId(one('a', 'b')) },
+  removeChannel: { weight: 0.2, request: (_, { one }) => byId(one('a', 'b')) },
+  muteChannels: { weight: 0.2, request: (_, { one }) => ({ body: { duration: one(0, '1h') } }) },
+
   createVolume: {
     weight: 0.5,
     request: (_, { volume, node }) => ({ ...byId(volume()), body: { nodeId: node() } }),

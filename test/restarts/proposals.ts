@@ -54,6 +54,18 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   },
   updateSettings: (state) =>
     hasRule(state, 'proxyRemembered') ? { settings: { hasProxy: true } } : null,
+  recordChannel({ notifications }, { one, date }) {
+    const channel = notifications.channels.get(one('a', 'b'));
+    if (channel === undefined) return null;
+    const lastDelivery = {
+      at: date(),
+      status: 200,
+      error: null,
+      failingSince: null,
+      retryAt: null,
+    };
+    return { id: channel.name, revision: channel.revision, problems: [], lastDelivery };
+  },
   beginTimeline: () => ({ actor: 'console' }),
   expireOldLeases: () => ({}),
   setClock: (_, { one }) => ({ downtimeMs: one(0, 1000), aheadMs: 0 }),

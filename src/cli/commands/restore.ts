@@ -143,7 +143,7 @@ async function restoreFile(
       printStderr(
         'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
       );
-    const { directory, clusterId, timeline, missingSecrets, secrets, lines } =
+    const { directory, clusterId, timeline, missingSecrets, offChannels, secrets, lines } =
       await withFirstCredentials(out, undefined, () => restoreAs({}));
     announce(
       json === true,
@@ -153,6 +153,7 @@ async function restoreFile(
         `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
         'No task is started before you run: quorate resume',
         ...formatMissingSecrets(header, missingSecrets),
+        ...formatOffChannels(offChannels),
         ...lines,
       ].join('\n'),
     );
@@ -165,7 +166,7 @@ async function restoreFile(
     printStderr(formatMissingCaWarning(header, key !== null));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
-  const { directory, timeline, missingSecrets } = await restoreAs({
+  const { directory, timeline, missingSecrets, offChannels } = await restoreAs({
     takeOver: { cas: cas ?? storedCas },
   });
   for (const path of findLeftVolumes(directory, managerName))
@@ -179,6 +180,7 @@ async function restoreFile(
       `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
       ...formatMissingSecrets(header, missingSecrets),
+      ...formatOffChannels(offChannels),
       'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
   );
@@ -216,6 +218,13 @@ const formatMissingCaWarning = ({ cas }: BackupHeader, hasKey: boolean): string 
   } The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
     cas === null && hasKey ? ' The given recovery key is not used.' : ''
   }`;
+
+const formatOffChannels = (names: readonly string[]): string[] =>
+  names.length === 0
+    ? []
+    : [
+        `These notification channels are switched off until you give their URLs again with quorate notify add: ${names.join(', ')}`,
+      ];
 
 function formatMissingSecrets({ secrets }: BackupHeader, ids: readonly string[]): string[] {
   if (ids.length === 0) return [];

@@ -46,49 +46,55 @@ export const command = (): Command =>
   createClusterCommand(
     'status',
     'The command asks every manager how it sees the cluster, and exits with 3 if there is no leader.',
-  ).action(async (flags: ClusterFlags) => {
-    await withClient(flags, async (client) => {
-      const target = resolveTarget(flags);
-      const direct = await queryManagers(client, target.managers, target.credentials.token);
-      const forwarded = await queryLeader(client, direct);
-      const statuses = oncePerManager(forwarded === null ? direct : [...direct, forwarded.status]);
-      const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
-      const best = bestView(statuses);
-      if (best !== null)
-        updateContextManagers(
-          best.managers.map(({ address }) => address),
-          answered,
+  )
+    .option('--check', 'exit with 1 if there is an alert of the level bad')
+    .action(async (flags: ClusterFlags & { readonly check?: boolean }) => {
+      await withClient(flags, async (client) => {
+        const target = resolveTarget(flags);
+        const direct = await queryManagers(client, target.managers, target.credentials.token);
+        const forwarded = await queryLeader(client, direct);
+        const statuses = oncePerManager(
+          forwarded === null ? direct : [...direct, forwarded.status],
         );
-      const alerts = collectAlerts(best, statuses);
-      if (flags.json === true) {
-        const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
-        printJson({ cluster: best, managers, alerts });
-      } else if (best !== null) {
-        print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
-      }
-      if (best === null) {
-        const first = statuses[0];
-        const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
-        if (rejected !== undefined) throw rejected.cause;
-        printStderr(
-          formatErrorMessage(
-            'noLeader',
-            `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${await getUnreachableHint(target)}`,
-          ),
-        );
-        throw new ExitError(EXIT.unreachable);
-      }
-      if (!statuses.some(({ view }) => view?.role === 'leader')) {
-        printStderr(
-          formatErrorMessage(
-            'noLeader',
-            'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
-          ),
-        );
-        throw new ExitError(EXIT.unreachable);
-      }
+        const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
+        const best = bestView(statuses);
+        if (best !== null)
+          updateContextManagers(
+            best.managers.map(({ address }) => address),
+            answered,
+          );
+        const alerts = collectAlerts(best, statuses);
+        if (flags.json === true) {
+          const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
+          printJson({ cluster: best, managers, alerts });
+        } else if (best !== null) {
+          print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
+        }
+        if (best === null) {
+          const first = statuses[0];
+          const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
+          if (rejected !== undefined) throw rejected.cause;
+          printStderr(
+            formatErrorMessage(
+              'noLeader',
+              `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${await getUnreachableHint(target)}`,
+            ),
+          );
+          throw new ExitError(EXIT.unreachable);
+        }
+        if (!statuses.some(({ view }) => view?.role === 'leader')) {
+          printStderr(
+            formatErrorMessage(
+              'noLeader',
+              'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
+            ),
+          );
+          throw new ExitError(EXIT.unreachable);
+        }
+        if (flags.check === true && alerts.some(({ level }) => level === 'bad'))
+          throw new ExitError(EXIT.failed);
+      });
     });
-  });
 
 /** Asks the known managers, and then the others that they name. */
 async function queryManagers(

@@ -19,6 +19,7 @@ import {
 } from './access.js';
 import { assign } from './assignments.js';
 import { deleteBackup, recordBackup, setBackupStore } from './backups.js';
+import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
 import { setClock } from './clock.js';
 import { resumeAfter } from './halts.js';
 import { signal, wake } from './history/signals.js';
@@ -212,6 +213,14 @@ const COMMANDS: {
   },
   revertSecret: { apply: revertSecret, subject: byId('secret'), permit: checkSecret },
   removeSecret: { apply: removeSecret, subject: byId('secret'), permit: checkSecret },
+
+  putChannel: {
+    apply: putChannel,
+    subject: ({ settings }) => ({ kind: 'channel', id: settings.name }),
+  },
+  removeChannel: { apply: removeChannel, subject: byId('channel') },
+  recordChannel: { apply: recordChannel, subject: byId('channel'), silent: true },
+  muteChannels: { apply: muteChannels, subject: () => ({ kind: 'channel', id: '*' }) },
 
   putToken: {
     apply: (context, command) => putToken(context, command.token),

@@ -1,4 +1,5 @@
 import type { NodeOwner } from '../../model/access.js';
+import type { Channel } from '../../model/channel.js';
 import { invariant } from '../../model/invariant.js';
 import { NODE_SPEC, type Node, type RetainedKey, type Submission } from '../../model/model.js';
 import { addTo } from '../../model/multimap.js';
@@ -125,6 +126,13 @@ export const SECRETS = collection<Secret>({
   load: ({ secrets }, secret) => secrets.put(secret),
 });
 
+export const CHANNELS = collection<Channel>({
+  prefix: 'nc',
+  dirty: ({ dirty }) => dirty.channels,
+  entries: ({ notifications }) => notifications.channels,
+  load: ({ notifications }, channel) => notifications.channels.set(channel.name, channel),
+});
+
 export const NODE_OWNERS = collection<NodeOwner>({
   prefix: 'o',
   dirty: ({ dirty }) => dirty.nodeOwners,
@@ -188,6 +196,15 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     },
   },
   NODES,
+  CHANNELS,
+  singleton<number>({
+    key: 'nm',
+    flag: 'mute',
+    toStored: ({ notifications }) => notifications.mutedUntil,
+    load({ notifications }, until) {
+      notifications.mutedUntil = until;
+    },
+  }),
   NODE_OWNERS,
   singleton<[queue: string, sinceMs: number][]>({
     key: 'p',
@@ -361,7 +378,7 @@ export function readLogical(
 interface Singleton<Stored> {
   readonly key: string;
   /** The flag in `state.dirty` that asks for a write. */
-  readonly flag: 'access' | 'paused';
+  readonly flag: 'access' | 'paused' | 'mute';
   /** Returns the value to store as JSON, or null to delete the record. */
   toStored(state: ClusterState): Stored | null;
   load(state: ClusterState, stored: Stored): void;

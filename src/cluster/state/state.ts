@@ -1,6 +1,7 @@
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { StopCause, TryOutcome } from '../../model/attempts.js';
 import type { BackupStore } from '../../model/backup.js';
+import type { Channel } from '../../model/channel.js';
 import type { Outcome } from '../../model/command.js';
 import type { ClockSegment } from '../../model/dates.js';
 import {
@@ -18,7 +19,7 @@ import type { Submission, TaskState } from '../../model/model.js';
 import type { Preemptor } from '../../model/preemption.js';
 import type { SkipReason } from '../../model/schedule.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
-import type { ClusterTime } from '../../model/time.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { Deadlines } from './deadlines.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
@@ -96,6 +97,7 @@ export interface ClusterState {
   readonly services: Services;
   readonly volumes: Volumes;
   readonly secrets: Secrets;
+  readonly notifications: NotificationState;
   /** Paused queues, and since when. See also ALL_TASKS and ALL_SERVICES. */
   readonly paused: Map<string, ClusterTime>;
   readonly finished: FinishedTasks;
@@ -133,6 +135,12 @@ export interface AccessState {
   copyOf: string | undefined;
 }
 
+export interface NotificationState {
+  readonly channels: Map<string, Channel>;
+  /** The date until which no messages are sent, or null. The date may have passed. */
+  mutedUntil: WallTime | null;
+}
+
 export type TaskCounts = { [State in TaskState]: number };
 
 /** Changes since the last write (dirty-set.ts). */
@@ -140,6 +148,8 @@ export interface DirtySet {
   /** null deletes the record. */
   readonly nodes: Map<NodeId, NodeEntry | null>;
   readonly nodeOwners: Map<NodeId, NodeOwner | null>;
+  readonly channels: Map<string, Channel | null>;
+  mute: boolean;
   access: boolean;
   paused: boolean;
   /** The number of the last write. */
@@ -289,11 +299,14 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     services: new Services(),
     volumes: new Volumes(),
     secrets: new Secrets(),
+    notifications: { channels: new Map(), mutedUntil: null },
     paused: new Map(),
     finished: createFinishedTasks(),
     dirty: {
       nodes: new Map(),
       nodeOwners: new Map(),
+      channels: new Map(),
+      mute: false,
       access: false,
       paused: false,
       writeSeq: 0,

@@ -3,6 +3,7 @@ import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
 import { PAGES } from '../../protocol/pages.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
+import { Channels } from '../components/channels.js';
 import { PageLink, Section, State, TaskLink } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
 import { NodeGrid } from '../components/node-grid.js';
@@ -65,6 +66,7 @@ export function OverviewPage(props: ViewProps) {
           )}
         </Section>
       </div>
+      {scope === undefined && <Channels />}
     </>
   );
 }

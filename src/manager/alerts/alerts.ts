@@ -6,6 +6,8 @@ import { getServiceStatus } from '../summaries/services.js';
 import { countTasks } from '../summaries/tasks.js';
 import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
+import { computeChannelAlerts } from './channels.js';
+import { computeCrashLoopAlerts } from './crash-loops.js';
 import { computeImageVolumeAlerts } from './image-volumes.js';
 import {
   computeClockAlerts,
@@ -50,7 +52,7 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
   const { state, verifier, recorder } = replica;
   // The other alerts of a diverged manager would come from a wrong state.
   if (verifier.divergence !== null) return computeDivergenceAlerts(replica);
-  const { scope, maxNamed, queues = summarizeQueues(replica, scope) } = options;
+  const { scope, maxNamed, queues = summarizeQueues(replica, scope, maxNamed) } = options;
   const nowMs = replica.clusterMs();
   const services = [...state.services.byId.values()]
     .filter(({ queue }) => inScope(scope, queue))
@@ -70,6 +72,7 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
     ...computeScheduleAlerts(state, scope, maxNamed),
     ...computeWorkflowAlerts(state, replica.finished, scope, nowMs),
     ...computeServiceAlerts(services, replica.dateMs(), maxNamed),
+    ...computeCrashLoopAlerts(state, services, nowMs, maxNamed),
     ...computeProxyAlerts(replica, scope),
     ...computeMemoryAlerts(replica, scope, maxNamed),
     ...computeSpreadAlerts(state, services, maxNamed),
@@ -100,6 +103,7 @@ function computeOperatorAlerts(sources: AlertSources, maxNamed?: number): Alert[
     ...computeBackupAlerts(sources),
     ...computeStoreAlerts(sources),
     ...computeSecretAlerts(sources),
+    ...computeChannelAlerts(sources.replica),
     ...computeFlagAlerts(sources.replica),
   ];
 }

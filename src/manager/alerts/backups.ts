@@ -50,10 +50,12 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
 
 /** Returns null unless a backup would omit the values of secrets. */
 export function findBackupWarning({ replica: { state }, config }: AlertSources): string | null {
-  if (state.secrets.available.size === 0 || state.access.recoveryKey !== null) return null;
+  const hasChannel = [...state.notifications.channels.values()].some(({ target }) => target);
+  if ((state.secrets.available.size === 0 && !hasChannel) || state.access.recoveryKey !== null)
+    return null;
   return config.isDevelopment
     ? null
-    : 'Backups omit the values of secrets, because the cluster has no recovery key: create one with quorate backup key.';
+    : `Backups omit the values of secrets${hasChannel ? ' and the URLs of channels' : ''}, because the cluster has no recovery key: create one with quorate backup key.`;
 }
 
 export function computeSecretAlerts(sources: AlertSources): Alert[] {

@@ -16,7 +16,14 @@ import { parseAddressBook } from '../members/address-book.js';
 import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHeader } from './header.js';
-import { isSecretKey, sealSecrets, withCredentials, withoutValues } from './secrets.js';
+import {
+  isChannelKey,
+  isSecretKey,
+  sealSecrets,
+  withCredentials,
+  withoutTarget,
+  withoutValues,
+} from './secrets.js';
 
 /**
  * A backup is stopped after a period in which it has read too little, because deleted records keep
@@ -102,10 +109,11 @@ async function createHeader(
   };
 }
 
-/** Removes the CAs, the store's credentials and the values of secrets. The header has them encrypted. */
+/** Removes the CAs, the store's credentials, the values of secrets and the URLs of channels. The header has them encrypted. */
 function withoutKeys(key: string, value: Uint8Array): Uint8Array {
   if (key === ACCESS_KEY)
     return encodeAccess({ ...withCredentials(decodeAccess(value), null), cas: [] });
+  if (isChannelKey(key)) return withoutTarget(value);
   return isSecretKey(key) ? withoutValues(value) : value;
 }
 

@@ -7,13 +7,14 @@ import {
   decodeAccess,
   encodeRecord,
 } from '../../cluster/codec/records.js';
-import { SECRETS } from '../../cluster/state/entities.js';
+import { CHANNELS, SECRETS } from '../../cluster/state/entities.js';
 import type { StoreCredentials } from '../../model/backup.js';
+import type { Channel } from '../../model/channel.js';
 import type { Secret } from '../../model/secret.js';
 import { encryptFor } from '../keys/recovery-key.js';
 import type { BackupHeader } from './header.js';
 
-/** By the id of their secret. */
+/** By the id of their secret. The target of a channel is kept as JSON, under `toChannelId`. */
 export type SecretValues = { readonly [id: string]: Secret['values'] };
 
 /** The credentials of the store are sealed with the secrets. The id of a real secret has a colon. */
@@ -39,6 +40,31 @@ export const isSecretKey = (key: string): boolean =>
 export const withoutValues = (record: Uint8Array): Uint8Array =>
   encodeRecord({ ...SECRETS.decode(record), values: [] });
 
+export const isChannelKey = (key: string): boolean =>
+  key >= CHANNELS.range.gte && key < CHANNELS.range.lt;
+
+export const withoutTarget = (record: Uint8Array): Uint8Array =>
+  encodeRecord({ ...CHANNELS.decode(record), target: null });
+
+/** The id of a secret cannot contain a slash. */
+const toChannelId = (name: string): string => `channel/${name}`;
+
+/**
+ * An independent copy never gets the targets, even if it gets the other secrets. Its alerts would
+ * be taken for those of the real cluster, and its heartbeats would hide that cluster's death.
+ */
+export function restoreChannel(
+  record: Uint8Array,
+  secrets: SecretValues | null | undefined,
+  isIndependent: boolean,
+): Channel {
+  const channel = CHANNELS.decode(record);
+  if (isIndependent)
+    return { ...channel, target: null, isCopy: true, problems: [], lastDelivery: null };
+  const value = secrets?.[toChannelId(channel.name)]?.[0]?.value;
+  return value === undefined ? channel : { ...channel, target: JSON.parse(value) };
+}
+
 export async function sealSecrets(
   snapshot: LocalSnapshot,
   recoveryKey: string | null,
@@ -51,6 +77,10 @@ export async function sealSecrets(
   const access = snapshot.get(ACCESS_KEY);
   const credentials = access && decodeAccess(access).backupStore?.credentials;
   if (credentials) all[STORE_ID] = [{ version: 1, value: JSON.stringify(credentials) }];
+  for await (const [, record] of snapshot.scan(CHANNELS.range)) {
+    const { name, target } = CHANNELS.decode(record);
+    if (target !== null) all[toChannelId(name)] = [{ version: 1, value: JSON.stringify(target) }];
+  }
   if (Object.keys(all).length === 0) return {};
   return { secrets: recoveryKey === null ? null : encryptFor(recoveryKey, JSON.stringify(all)) };
 }

@@ -22,7 +22,9 @@ import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHeader } from '../backup/header.js';
 import {
   findCredentials,
+  isChannelKey,
   isSecretKey,
+  restoreChannel,
   type SecretValues,
   withCredentials,
 } from '../backup/secrets.js';
@@ -102,7 +104,13 @@ export interface RestoreOptions {
 export async function restore(
   backup: Backup,
   { directory: path, name, takeOver, onReplaced, secrets, random, wallMs }: RestoreOptions,
-): Promise<{ directory: string; clusterId: string; timeline: string; missingSecrets: string[] }> {
+): Promise<{
+  directory: string;
+  clusterId: string;
+  timeline: string;
+  missingSecrets: string[];
+  offChannels: string[];
+}> {
   const { clusterId: originId, meta, tls } = backup.header;
   const { version, recordVersion, clusterVersion } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
@@ -160,10 +168,16 @@ export async function restore(
   };
 
   const missingSecrets: string[] = [];
+  const offChannels: string[] = [];
   const mapValue = (key: string, value: Uint8Array): Uint8Array => {
     const credentials = key === ACCESS_KEY ? findCredentials(secrets) : null;
     if (credentials !== null)
       return encodeAccess(withCredentials(decodeAccess(value), credentials));
+    if (isChannelKey(key)) {
+      const channel = restoreChannel(value, secrets, isIndependent);
+      if (channel.target === null) offChannels.push(channel.name);
+      return encodeRecord(channel);
+    }
     if (!isSecretKey(key)) return value;
     const stored = SECRETS.decode(value);
     const secret = { ...stored, values: secrets?.[stored.id] ?? stored.values };
@@ -206,7 +220,7 @@ export async function restore(
       }),
     },
   );
-  return { directory, clusterId, timeline: formatTimeline(timeline), missingSecrets };
+  return { directory, clusterId, timeline: formatTimeline(timeline), missingSecrets, offChannels };
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */

@@ -5,6 +5,7 @@ import type { Replies } from '../api/http/replies.js';
 import type { HttpStats } from '../api/http/server.js';
 import type { BackupSchedule } from '../backup/schedule.js';
 import type { StoreBackups } from '../backup/store-backups.js';
+import type { Notifier } from '../notify/notifier.js';
 import type { TcpTransport } from '../peers/peers.js';
 import type { Replica } from '../replica/replica.js';
 import type { DiskWatch } from '../shared/disk-watch.js';
@@ -12,6 +13,7 @@ import { addBackupMetrics } from './backups.js';
 import { addLeaderMetrics } from './leader.js';
 import { addHttpMetrics, addPeerMetrics } from './network.js';
 import { addNodeMetrics } from './nodes.js';
+import { addNotificationMetrics } from './notifications.js';
 import { addProcessMetrics } from './process.js';
 import { addQueueMetrics } from './queues.js';
 import { addProposalMetrics, addRaftMetrics } from './raft.js';
@@ -29,6 +31,7 @@ export interface MetricsSources {
   /** Null if this manager makes no backups by itself. */
   readonly backups: BackupSchedule | null;
   readonly storeBackups?: StoreBackups;
+  readonly notifier?: Notifier;
   readonly disk: DiskWatch;
   readonly version: string;
   readonly clock: Clock;
@@ -51,6 +54,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addProposalMetrics(page, replica);
   addLeaderMetrics(page, replica, clock);
   addBackupMetrics(page, replica, sources.backups, sources.storeBackups);
+  addNotificationMetrics(page, replica, sources.notifier);
   addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
   addPeerMetrics(page, replica, sources.transport);
   addHttpMetrics(page, sources.http, sources.responses);

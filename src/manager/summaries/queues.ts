@@ -17,8 +17,11 @@ const MAX_LISTED_QUEUES = 10;
 /** A queue is late if a due task has waited this long, or its rate limit will make one do so. */
 const LATE_MS = 30_000;
 
-/** The queues of a scope, for the overview. PERF: O(queues), with views only of those listed. */
-export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
+/**
+ * The queues of a scope, for the overview. With `maxTroubled`, the list grows until it has up to that
+ * many queues that are late, failing, halted or full. PERF: O(queues), with views only of those listed.
+ */
+export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0): QueueSummary {
   const { state, leadership } = replica;
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
@@ -37,7 +40,7 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
-  const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES);
+  const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES, maxTroubled);
   const listed = first.map(
     (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
   );
@@ -45,20 +48,22 @@ export function summarizeQueues(replica: Replica, scope: Scope): QueueSummary {
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
-export function rankQueues(replica: Replica, scope: Scope, limit: number) {
+export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTroubled = 0) {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
   const heap = new Heap(isMoreUrgent);
   let late = 0;
+  let troubled = 0;
   for (const name of collectQueueNames(state)) {
     if (!inScope(scope, name)) continue;
     const rank = rankQueue(state, name, recorder.describe(state, name, nowMs), nowMs);
     heap.push({ name, rank });
     if (rank[0] === Tier.late) late++;
+    if (rank[0] >= Tier.full) troubled++;
   }
   const total = heap.items.length;
   const first = Array.from(
-    { length: Math.min(limit, total) },
+    { length: Math.max(Math.min(limit, total), Math.min(maxTroubled, troubled)) },
     () => (heap.remove() as Ranked).name,
   );
   return { first, total, late };

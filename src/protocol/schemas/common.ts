@@ -35,6 +35,7 @@ export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schem
 export const REQUEST_DURATIONS = {
   deadline: duration({ max: '365d' }),
   every: duration({ min: '1s', max: '30d' }),
+  duration: duration({ max: '30d' }),
   olderThan: duration({ max: '36500d' }),
   ttl: duration({ max: '36500d' }),
   wait: duration({ max: '60s' }),

@@ -15,7 +15,11 @@ const figure = async (page: Page, name: string): Promise<number> =>
 
 /** The frame around all views, the first page, and its chart. */
 export default async (t: Test, demo: Demo): Promise<void> => {
+  await demo.client.channels.upsert({ name: 'ops', format: 'slack', url: 'http://127.0.0.1:1' });
+  await demo.client.channels.test('ops');
   const page = await demo.open('admin', '/');
+  const channel = page.getByRole('region', { name: 'Notifications' }).getByRole('row').last();
+  t.match(await channel.innerText(), /ops\s+slack\s+failing\s.*could not be reached/s);
   const attention = page.getByRole('region', { name: 'Needs attention' });
   const late = attention.getByRole('listitem').filter({ hasText: 'Queue mail is late' });
   t.match(await late.innerText(), /rate limit: \d+ a /);
@@ -36,6 +40,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const chart = page.getByRole('slider', { name: 'Finished tasks over time' });
   await chart.waitFor();
   await demo.inspect(t, page, 'overview');
+  await demo.client.channels.delete('ops');
   await readChart(t, page);
 
   await late.getByRole('link').press('Enter');

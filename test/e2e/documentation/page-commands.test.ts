@@ -12,6 +12,7 @@ import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { waitFor } from '../cluster.js';
+import { startReceiver } from '../monitoring/receiver.js';
 import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
@@ -164,6 +165,8 @@ t.test(
     writeFileSync(join(terminal.home, 'production.env'), 'KEY=a-key\n');
     t.match(await page('docs/guides/secrets.md'), /shop +DB_PASSWORD +1 .*shop +KEY +1 /s);
     t.notMatch(await terminal.run('quorate status'), /recovery key/, 'dev needs no backups');
+    writeFileSync(join(terminal.home, 'url.txt'), (await startReceiver(t)).url('/hook'));
+    t.match(await page('docs/operations/notifications.md'), /ops +slack +active .*muted until/s);
     t.match(await page('docs/guides/worker.md'), containing(release()));
     t.match(await page('docs/guides/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
   },

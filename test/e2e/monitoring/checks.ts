@@ -9,4 +9,18 @@ export const listParts: ListParts = () => [
     tools: ['prometheus'],
     reads: ['pages'],
   },
+  {
+    name: 'notifications',
+    what: 'Real clusters announce dead machines and crash loops, and stay quiet during restarts.',
+    tier: 'nightly',
+    command: runTests(['e2e/monitoring/notifications.long']),
+    reads: ['pages'],
+  },
+  {
+    name: 'receivers',
+    what: 'A real ntfy accepts our messages, and our JSON has the shape that a real Alertmanager sends.',
+    tier: 'nightly',
+    command: runTests(['e2e/monitoring/receivers.long']),
+    tools: ['prometheus-alertmanager', 'ntfy'],
+  },
 ];

@@ -938,6 +938,8 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'serviceConflict'
       | 'ownerConflict'
       | 'manifestRejected'
+      | 'channelNotFound'
+      | 'tooManyChannels'
       | 'secretNotFound'
       | 'secretUnset'
       | 'secretConflict'

@@ -5,6 +5,9 @@ import type { RaftOptions } from '../../../raft/raft-types.js';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import type { Notices } from '../../../src/manager/notify/leaderless.js';
+import { Notifier } from '../../../src/manager/notify/notifier.js';
+import type { Send } from '../../../src/manager/notify/send.js';
 import type {
   HandoffState,
   MachineStatus,
@@ -60,6 +63,8 @@ export interface VirtualClusterOptions {
   readonly writeMs?: (id: number) => number;
   /** Returns the histogram for the writes of a manager that starts. */
   readonly timeWrites?: (id: number) => Histogram;
+  /** Plays the receivers of notifications. Without it, the managers send no notifications. */
+  readonly send?: (id: number) => Send;
   readonly seed?: number;
   /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
@@ -103,6 +108,8 @@ export class VirtualCluster {
   }[] = [];
   readonly #options: VirtualClusterOptions;
   readonly #founded: Founded;
+  /** What each manager has announced under its own name. It survives a restart. */
+  readonly #notices = new Map<number, Notices>();
 
   constructor(options: VirtualClusterOptions = {}) {
     this.#options = options;
@@ -210,7 +217,21 @@ export class VirtualCluster {
     });
     await manager.replica.start();
     manager.questions = new WorkerRequests(process.clock);
+    const send = this.#options.send?.(manager.id);
+    const notifier =
+      send &&
+      new Notifier({
+        sources: { replica: manager.replica, config: manager.config },
+        send,
+        notices: {
+          load: () => this.#notices.get(manager.id) ?? {},
+          save: (notices) => this.#notices.set(manager.id, notices),
+        },
+        clock: process.clock,
+        logger,
+      });
     manager.handlers = createHandlers({
+      ...(notifier && { notifier }),
       replica: manager.replica,
       config: manager.config,
       call: this.#callPort(),

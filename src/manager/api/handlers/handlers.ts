@@ -9,6 +9,7 @@ import { backupHandlers } from './backups/backups.js';
 import { backupStoreHandlers } from './backups/store.js';
 import { bulkHandlers } from './bulk/bulk.js';
 import { certificateHandlers } from './certificates.js';
+import { channelHandlers } from './channels.js';
 import { clusterHandlers } from './cluster.js';
 import { eventHandlers } from './events.js';
 import { failureHandlers } from './failures/failures.js';
@@ -47,6 +48,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...execHandlers(options),
     ...volumeHandlers(options),
     ...secretHandlers(options),
+    ...channelHandlers(options),
     ...nodeHandlers(options),
     ...usageHandlers(options),
     ...workerHandlers(options),

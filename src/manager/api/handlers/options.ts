@@ -5,6 +5,7 @@ import type { Logger } from '../../../shared/logger.js';
 import type { Random } from '../../../shared/random.js';
 import type { AlertSources } from '../../alerts/sources.js';
 import type { Keyring } from '../../keys/keyring.js';
+import type { Notifier } from '../../notify/notifier.js';
 import type { WorkerRequests } from '../workers/requests.js';
 
 export interface HandlersOptions extends AlertSources {
@@ -20,6 +21,8 @@ export interface HandlersOptions extends AlertSources {
   readonly openStore?: typeof openStore;
   /** Missing or null if this manager does not use TLS. */
   readonly ring?: Keyring | null;
+  /** Missing if this manager sends no notifications, as in `createTestCluster`. */
+  readonly notifier?: Notifier;
   /** Called when a worker belongs to a newer timeline of the cluster. This manager must stop. */
   readonly retire?: (code: 'staleTimeline', text: string) => void;
 }

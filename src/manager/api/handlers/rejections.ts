@@ -1,4 +1,5 @@
 import { getRule } from '../../../cluster/commands/table.js';
+import { MAX_CHANNELS } from '../../../model/channel.js';
 import type { Command, CommandOf, Rejection } from '../../../model/command.js';
 import {
   HISTORY_LIMITS,
@@ -14,6 +15,7 @@ import { formatMiB } from '../../shared/heap-capacity.js';
 import { ownershipError } from '../access/node-owners.js';
 import { type Caller, outOfScope } from '../access/roles.js';
 import {
+  channelNotFound,
   nodeNotFound,
   scheduleNotFound,
   secretNotFound,
@@ -168,6 +170,11 @@ const REJECTIONS: {
   serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
   volumeNotFound: ({ id }) => volumeNotFound(id),
   volumeConflict: ({ code, id, reason }) => ({ code, message: `volume ${id}: ${reason}` }),
+  channelNotFound: ({ id }) => channelNotFound(id),
+  tooManyChannels: () => ({
+    code: 'invalidRequest',
+    message: `a cluster can have at most ${MAX_CHANNELS} channels: remove one with quorate notify remove`,
+  }),
   secretNotFound: ({ id }) => secretNotFound(id),
   secretUnset: ({ code, id }) => ({ code, message: describeUnset(id) }),
   secretConflict: ({ code, id, reason }) => ({ code, message: `secret ${id}: ${reason}` }),

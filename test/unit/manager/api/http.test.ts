@@ -62,6 +62,8 @@ t.test(
         continueExec: { instanceId: 'i' },
         rollbackService: {},
         setSecrets: { application: 'a', values: {} },
+        putChannel: { name: 'ops', format: 'slack', url: 'http://127.0.0.1:1' },
+        muteChannels: { duration: 0 },
         revertSecret: { version: 1 },
         createVolume: { nodeId: 'n' },
         moveVolume: { nodeId: 'n' },

@@ -109,6 +109,7 @@ const getRequests = (
   getCluster: [() => sim.call(manager, 'getCluster', {})],
   getAlerts: [() => sim.call(manager, 'getAlerts', {})],
   getManager: [() => sim.call(manager, 'getManager', {})],
+  listChannels: [() => sim.call(manager, 'listChannels', {})],
   listManagers: [() => sim.call(manager, 'listManagers', {})],
   listTargets: [() => sim.call(manager, 'listTargets', {})],
   getBackup: [

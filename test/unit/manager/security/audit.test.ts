@@ -118,6 +118,13 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     told: 'revertSecret secret.changed shop:A',
   },
   removeSecret: { input: named('shop:A'), told: 'removeSecret secret.removed shop:A' },
+  putChannel: {
+    input: { body: { name: 'ops', format: 'slack', url: 'https://example.com' } },
+    told: 'putChannel channel.set ops',
+  },
+  testChannel: { input: named('ops'), told: 'testChannel channel.changed ops' },
+  muteChannels: { input: { body: { duration: '1h' } }, told: 'muteChannels channel.muted *' },
+  removeChannel: { input: named('ops'), told: 'removeChannel channel.removed ops' },
   createVolume: {
     input: { ...named('v'), body: { nodeId: 'n2' } },
     told: 'createVolume volume.creating v',

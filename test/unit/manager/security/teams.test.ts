@@ -187,6 +187,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     createExec: { command: ['true'] },
     continueExec: { instanceId: id },
     setSecrets: { application: id, values: { A: 'a' } },
+    putChannel: { name: 'ops', format: 'slack', url: 'http://127.0.0.1:1' },
+    muteChannels: { duration: 0 },
     revertSecret: { version: 1 },
     createVolume: { nodeId: 'n' },
     moveVolume: { nodeId: 'n' },

@@ -1,0 +1,45 @@
+import type { ChannelView } from '../../protocol/schemas/channels.js';
+import { useQuery } from '../hooks.js';
+import { formatDayTime } from '../text.js';
+import { Section, State } from './common.js';
+import { type Column, Table } from './table.js';
+
+const COLOURS = { active: 'good', muted: 'warn', failing: 'failed', off: 'warn' } as const;
+
+const COLUMNS: Column<ChannelView>[] = [
+  { title: 'Channel', cell: ({ name }) => name },
+  { title: 'Format', cell: ({ format }) => format },
+  {
+    title: 'State',
+    cell: ({ state, mutedUntil }) => (
+      <>
+        <State of={COLOURS[state]}>{state}</State>
+        {mutedUntil !== null && <small>No messages until {formatDayTime(mutedUntil)}</small>}
+      </>
+    ),
+  },
+  {
+    title: 'Last delivery',
+    cell: ({ lastDelivery: last }) =>
+      last === null
+        ? 'None yet'
+        : `${formatDayTime(last.at)}: ${last.error ?? `delivered, with status ${last.status}`}`,
+  },
+];
+
+/** The notification channels. The section stays away until the leader has listed them. */
+export function Channels() {
+  const { response } = useQuery('listChannels', {}, 10_000);
+  if (!response) return null;
+  return (
+    <Section title="Notifications">
+      {response.channels.length === 0 ? (
+        <p class="quiet">
+          Nobody will be told when something breaks. Add a channel: <code>quorate notify add</code>
+        </p>
+      ) : (
+        <Table columns={COLUMNS} rows={response.channels} keyOf={({ name }) => name} />
+      )}
+    </Section>
+  );
+}

@@ -1,0 +1,22 @@
+import { type Alert, createAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import type { Replica } from '../replica/replica.js';
+
+/** A receiver that is busy for a moment is not worth an alert, because the message is sent again. */
+const MIN_FAILING_MS = 60_000;
+
+/** The notification channels that cannot deliver their messages. */
+export function computeChannelAlerts(replica: Replica): Alert[] {
+  const { channels } = replica.state.notifications;
+  return [...channels.values()].flatMap(({ name, format, target, isCopy, lastDelivery }) => {
+    if (isCopy) return [];
+    if (target === null) {
+      const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate notify add ${name} --format ${format}`;
+      return createAlert('channelFailing', name, text);
+    }
+    const failingMs = replica.dateMs() - (lastDelivery?.failingSince ?? Number.POSITIVE_INFINITY);
+    if (failingMs < MIN_FAILING_MS) return [];
+    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}. Repair the receiver or the URL, and then run: quorate notify test ${name}`;
+    return createAlert('channelFailing', name, text);
+  });
+}

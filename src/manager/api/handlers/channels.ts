@@ -1,0 +1,123 @@
+import type { Channel, ChannelTarget, Delivery } from '../../../model/channel.js';
+import { hasRule, RULES } from '../../../model/versions.js';
+import { fieldError, QuorateError } from '../../../protocol/errors.js';
+import type {
+  ChannelDefinition,
+  ChannelView,
+  DeliveryView,
+} from '../../../protocol/schemas/channels.js';
+import { hasTarget } from '../../notify/leader.js';
+import { measureJson } from '../../shared/json-size.js';
+import { implement } from '../api.js';
+import { channelNotFound, formatTooEarly } from './errors.js';
+import type { HandlersOptions } from './options.js';
+import { proposeOrThrow } from './outcomes.js';
+import { requireDuration } from './task-options.js';
+
+export function channelHandlers({ replica, notifier }: HandlersOptions) {
+  /** Managers of the previous release could not apply the commands for channels. */
+  const requireChannels = async (): Promise<void> => {
+    await replica.read();
+    if (hasRule(replica.state, 'notifications')) return;
+    const gate = { option: 'a notification channel', version: RULES.notifications.since };
+    throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, replica.state.version));
+  };
+  const getChannel = (name: string): Channel => {
+    const channel = replica.state.notifications.channels.get(name);
+    if (channel === undefined) throw channelNotFound(name);
+    return channel;
+  };
+  const toView = (channel: Channel): ChannelView => {
+    const { name, format, include, exclude } = channel;
+    const last = notifier?.getLastDelivery(channel) ?? channel.lastDelivery;
+    const until = replica.state.notifications.mutedUntil ?? 0;
+    const isMuted = format !== 'heartbeat' && until > replica.dateMs();
+    const working = isMuted ? 'muted' : 'active';
+    return {
+      name,
+      format,
+      include: [...include],
+      exclude: [...exclude],
+      state: channel.target === null ? 'off' : last?.error ? 'failing' : working,
+      mutedUntil: isMuted ? until : null,
+      lastDelivery: last && toDeliveryView(last),
+    };
+  };
+
+  return implement({
+    listChannels: async () => {
+      await replica.read();
+      const channels = [...replica.state.notifications.channels.values()];
+      return { channels: channels.map(toView).sort((a, b) => (a.name < b.name ? -1 : 1)) };
+    },
+
+    putChannel: async ({ body }, { caller }) => {
+      const { name, format, include = [], exclude = [] } = body;
+      const target = toTarget(body);
+      if (format === 'heartbeat' && include.length + exclude.length > 0)
+        throw fieldError(
+          ['format'],
+          'a heartbeat channel gets no alerts: leave out include and exclude',
+        );
+      const both = include.find((code) => exclude.includes(code));
+      if (both !== undefined) throw fieldError(['exclude'], `${both} is also included`);
+      await requireChannels();
+      const command = {
+        type: 'putChannel',
+        settings: { name, format, include, exclude },
+        target,
+      } as const;
+      await proposeOrThrow(
+        replica,
+        command,
+        caller,
+        measureJson(command, Number.POSITIVE_INFINITY),
+      );
+      return toView(getChannel(name));
+    },
+
+    removeChannel: async ({ params: { id } }, { caller }) => {
+      await requireChannels();
+      const { revision } = await proposeOrThrow(replica, { type: 'removeChannel', id }, caller);
+      return { revision };
+    },
+
+    testChannel: async ({ params: { id } }, { caller }) => {
+      await replica.read();
+      const channel = getChannel(id);
+      await proposeOrThrow(
+        replica,
+        { type: 'note', action: 'testChannel', kind: 'channel', id },
+        caller,
+      );
+      const refuse = (error: string) => ({ at: replica.dateMs(), status: null, error });
+      if (notifier === undefined) return refuse('a cluster for tests sends no notifications');
+      if (!hasTarget(channel))
+        return refuse('the channel is switched off, because a restore has left out its URL');
+      return toDeliveryView(await notifier.test(channel));
+    },
+
+    muteChannels: async ({ body }, { caller }) => {
+      const durationMs = requireDuration('duration', body.duration);
+      await requireChannels();
+      const until = durationMs === 0 ? null : Math.round(replica.dateMs() + durationMs);
+      await proposeOrThrow(replica, { type: 'muteChannels', until }, caller);
+      return { mutedUntil: until };
+    },
+  });
+}
+
+const toDeliveryView = ({ at, status, error }: Delivery): DeliveryView => ({
+  at: Math.round(at),
+  status,
+  error,
+});
+
+/** The errors do not repeat the values, because both values are secrets. */
+function toTarget({ url, authorization }: ChannelDefinition): ChannelTarget {
+  if (!/^https?:\/\/\S+$/i.test(url) || !URL.canParse(url))
+    throw fieldError(['url'], 'expected one address that begins with https:// or http://');
+  if (authorization !== undefined && !/^[!-~][ -~]*$/.test(authorization))
+    throw fieldError(['authorization'], 'expected one line of ASCII, such as "Bearer TOKEN"');
+  return { url, authorization: authorization ?? null };
+}

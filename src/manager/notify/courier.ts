@@ -1,0 +1,118 @@
+import type { ChannelTarget, Delivery } from '../../model/channel.js';
+import type { MonotonicTime, WallTime } from '../../model/time.js';
+import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
+import type { OutgoingRequest } from './formats.js';
+import type { Response, Send } from './send.js';
+
+/** This is below the time for which a follower waits for the leader's answer to `notify test`. */
+const TIMEOUT_MS = 8000;
+const FIRST_BACKOFF_MS = 5000;
+const MAX_BACKOFF_MS = 60_000;
+const MAX_RETRY_AFTER_MS = 3_600_000;
+
+export interface CourierContext {
+  readonly send: Send;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  dateMs(): WallTime;
+  /** Called after each attempt, for the metrics. */
+  count(channel: string, outcome: 'success' | 'failure'): void;
+}
+
+/** Makes the requests to one receiver, and knows when the receiver may be tried again. */
+export class Courier {
+  last: Delivery | null;
+  readonly #context: CourierContext;
+  readonly #channel: string;
+  readonly #target: ChannelTarget;
+  readonly #inFlight = new Set<AbortController>();
+  #backoffMs = 0;
+  #readyAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  #isClosed = false;
+
+  constructor(
+    context: CourierContext,
+    channel: string,
+    target: ChannelTarget,
+    last: Delivery | null,
+  ) {
+    this.#context = context;
+    this.#channel = channel;
+    this.#target = target;
+    this.last = last;
+  }
+
+  /** False during a request, during a backoff, and until the time in a `Retry-After`. */
+  get isReady(): boolean {
+    const { clock, dateMs } = this.#context;
+    const isHeldOff = dateMs() < (this.last?.retryAt ?? 0);
+    return this.#inFlight.size === 0 && clock.nowMs() >= this.#readyAt && !isHeldOff;
+  }
+
+  /** Makes one attempt. Never rejects. */
+  async deliver(request: OutgoingRequest): Promise<Delivery> {
+    const { clock, logger, dateMs, count } = this.#context;
+    const { response, error } = await this.#request(request);
+    const at = dateMs();
+    const delivery = {
+      at,
+      status: response?.status ?? null,
+      error,
+      failingSince: error === null ? null : (this.last?.failingSince ?? at),
+      retryAt: error === null ? null : parseRetryAfter(response?.retryAfter ?? null, at),
+    };
+    if (this.#isClosed) return delivery;
+    count(this.#channel, error === null ? 'success' : 'failure');
+    const fields = { channel: this.#channel };
+    if (error !== null && error !== this.last?.error)
+      logger.log('warn', `a notification could not be delivered: ${error}`, fields);
+    else if (error === null && this.last?.error)
+      logger.log('info', 'notifications are delivered again', fields);
+    this.last = delivery;
+    this.#backoffMs =
+      error === null ? 0 : Math.min(2 * this.#backoffMs || FIRST_BACKOFF_MS, MAX_BACKOFF_MS);
+    this.#readyAt = clock.nowMs() + this.#backoffMs;
+    return delivery;
+  }
+
+  /** Aborts the requests that are on their way. */
+  close(): void {
+    this.#isClosed = true;
+    for (const abort of this.#inFlight) abort.abort();
+  }
+
+  async #request(request: OutgoingRequest): Promise<{ response?: Response; error: string | null }> {
+    const { clock, send } = this.#context;
+    const abort = new AbortController();
+    const timer = clock.after(TIMEOUT_MS, () => abort.abort());
+    this.#inFlight.add(abort);
+    if (this.#isClosed) abort.abort();
+    try {
+      const response = await send(this.#target, request, abort.signal);
+      return { response, error: describeStatus(response.status) };
+    } catch (error) {
+      if (this.#isClosed) return { error: 'the request was interrupted' };
+      if (abort.signal.aborted)
+        return { error: `the receiver did not respond within ${TIMEOUT_MS / 1000} s` };
+      const { code = 'unknown error' } = error as NodeJS.ErrnoException;
+      return { error: `the receiver could not be reached (${code})` };
+    } finally {
+      timer.cancel();
+      this.#inFlight.delete(abort);
+    }
+  }
+}
+
+function describeStatus(status: number): string | null {
+  if (status >= 200 && status < 300) return null;
+  const text = `the receiver responded with status ${status}`;
+  return status >= 300 && status < 400 ? `${text}, and redirects are not followed` : text;
+}
+
+/** The header has either a number of seconds or a date (RFC 9110, section 10.2.3). */
+function parseRetryAfter(header: string | null, now: WallTime): WallTime | null {
+  if (header === null) return null;
+  const at = /^[\d.]+$/.test(header) ? now + Number(header) * 1000 : Date.parse(header);
+  return at > now ? Math.min(at, now + MAX_RETRY_AFTER_MS) : null;
+}

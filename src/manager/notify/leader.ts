@@ -1,0 +1,211 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { Alert } from '../../model/alert.js';
+import { ALERT_KINDS } from '../../model/alert-kinds.js';
+import type { Channel, ChannelTarget, Delivery, Problem } from '../../model/channel.js';
+import { toWallTime } from '../../model/dates.js';
+import { isRollingOut } from '../../model/service.js';
+import type { ClusterTime, MonotonicTime } from '../../model/time.js';
+import { computeAlerts } from '../alerts/alerts.js';
+import type { Leadership } from '../leadership/leadership.js';
+import { createMessage, isMuted, type NotifierContext } from './context.js';
+import { Courier } from './courier.js';
+import { formatRequest, HEARTBEAT } from './formats.js';
+import { createTestItem, toItem } from './message.js';
+import { Outbox, summarizeProblems } from './outbox.js';
+import { type Observation, toProblemKey } from './problems.js';
+
+/**
+ * A new leader says nothing for this long, because workers and managers are still reconnecting. A
+ * manager that crashes again and again right after its start will not send heartbeats either.
+ */
+const SETTLING_MS = 10_000;
+const HEARTBEAT_MS = 60_000;
+/** Timers fire a little early or late, and a heartbeat should not miss its round because of that. */
+const TOLERANCE_MS = 1000;
+/** So many nodes, services or queues with the same alert are tracked one by one. */
+const MAX_NAMED = 1000;
+/** In a very large cluster the alerts are computed less often, so that they take only this share of the time. */
+const MAX_BUSY_SHARE = 0.02;
+const MAX_PAUSE_MS = 30_000;
+
+/** What the leader knows about one channel. The replicated state follows it with a short delay. */
+interface Line {
+  readonly revision: Channel['revision'];
+  readonly outbox: Outbox;
+  /** The `summarize` of what was last committed. */
+  stored: string;
+  isStoring: boolean;
+  heartbeatAt: MonotonicTime;
+  isBeating: boolean;
+}
+
+/** Sends the cluster's notifications for as long as one leadership lasts. */
+export class LeaderNotifier {
+  readonly leadership: Leadership;
+  readonly #context: NotifierContext;
+  readonly #lines = new Map<string, Line>();
+  readonly #startedAt: ClusterTime;
+  #observeAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+
+  constructor(context: NotifierContext, leadership: Leadership) {
+    this.#context = context;
+    this.leadership = leadership;
+    this.#startedAt = context.sources.replica.clusterMs();
+  }
+
+  /** Starts what is due. Each channel proceeds by itself, so a slow receiver delays no other channel. */
+  tick(): Promise<void>[] {
+    const { sources, clock } = this.#context;
+    const { state } = sources.replica;
+    const { channels } = state.notifications;
+    for (const [name, line] of this.#lines)
+      if (channels.get(name)?.revision !== line.revision) this.#drop(name);
+    if (clock.nowMs() - this.leadership.startedAt < SETTLING_MS) return [];
+    const active = [...channels.values()].filter(hasTarget);
+    const seen = active.some(({ format }) => format !== 'heartbeat') ? this.#observe() : null;
+    const toDate = (at: ClusterTime) => toWallTime(state.clockSegments, at);
+    return active.map(async (channel) => {
+      const line = this.#getLine(channel);
+      const sending =
+        channel.format === 'heartbeat'
+          ? this.#beat(line)
+          : seen &&
+            line.outbox.update(channel, seen, (reports) =>
+              createMessage(
+                this.#context,
+                reports.map((report) => toItem(report, toDate)),
+              ),
+            );
+      // The problems are stored while the message is on its way, and again when it has arrived.
+      await Promise.all([this.#store(channel.name, line), sending]);
+      await this.#store(channel.name, line);
+    });
+  }
+
+  /** Sends a test at once, even during a mute or a backoff. */
+  async test(channel: Channel & { readonly target: ChannelTarget }): Promise<Delivery> {
+    const line = this.#getLine(channel);
+    const item = createTestItem(channel.name, this.#context.dateMs());
+    const message = { ...createMessage(this.#context, [item]), isTest: true };
+    const delivery = await line.outbox.courier.deliver(formatRequest(channel, message));
+    line.stored = '';
+    void this.#store(channel.name, line);
+    return delivery;
+  }
+
+  /** The stored delivery can be older, because not every heartbeat or retry is stored. */
+  getLastDelivery({ name, revision, lastDelivery }: Channel): Delivery | null {
+    const line = this.#lines.get(name);
+    return line?.revision === revision ? line.outbox.courier.last : lastDelivery;
+  }
+
+  close(): void {
+    for (const name of this.#lines.keys()) this.#drop(name);
+  }
+
+  #drop(name: string): void {
+    this.#lines.get(name)?.outbox.courier.close();
+    this.#lines.delete(name);
+  }
+
+  #getLine(channel: Channel & { readonly target: ChannelTarget }): Line {
+    const { name, revision, target, problems, lastDelivery } = channel;
+    const known = this.#lines.get(name);
+    if (known?.revision === revision) return known;
+    this.#drop(name);
+    const outbox = new Outbox(new Courier(this.#context, name, target, lastDelivery), problems);
+    const line = {
+      revision,
+      outbox,
+      stored: summarize(outbox),
+      isStoring: false,
+      heartbeatAt: Number.NEGATIVE_INFINITY,
+      isBeating: false,
+    };
+    this.#lines.set(name, line);
+    return line;
+  }
+
+  /** Returns null if it is too early to compute the alerts again. */
+  #observe(): Observation | null {
+    const { sources, clock } = this.#context;
+    const { replica } = sources;
+    const startedAt = clock.nowMs();
+    if (startedAt < this.#observeAt) return null;
+    const alerts = computeAlerts(sources, { maxNamed: MAX_NAMED });
+    this.#observeAt =
+      startedAt + Math.min((clock.nowMs() - startedAt) / MAX_BUSY_SHARE, MAX_PAUSE_MS);
+    const keys = new Set(alerts.map(toProblemKey));
+    const lost = new Set(alerts.filter(({ code }) => code === 'nodeLost').map(toProblemKey));
+    return {
+      nowMs: replica.clusterMs(),
+      alerts,
+      observingSince: this.#startedAt,
+      isHidden: (problem) => lost.has(problem.key) || isHidden(replica.state, keys, problem.alert),
+      isMuted: isMuted(this.#context),
+    };
+  }
+
+  async #beat(line: Line): Promise<void> {
+    const { sources, clock } = this.#context;
+    const { courier } = line.outbox;
+    const nowMs = clock.nowMs();
+    if (line.isBeating || !courier.isReady) return;
+    if (nowMs - line.heartbeatAt < HEARTBEAT_MS - TOLERANCE_MS) return;
+    line.isBeating = true;
+    // A linearizable read succeeds only if a majority of the managers still follows this leader.
+    const hasMajority = await sources.replica.read().then(
+      () => true,
+      () => false,
+    );
+    if (hasMajority && (await courier.deliver(HEARTBEAT)).error === null) line.heartbeatAt = nowMs;
+    line.isBeating = false;
+  }
+
+  /** If the commit fails, the next tick tries again. Sending never waits for a commit. */
+  async #store(id: string, line: Line): Promise<void> {
+    const { replica } = this.#context.sources;
+    const summary = summarize(line.outbox);
+    const isCurrent = this.#lines.get(id) === line && replica.leadership === this.leadership;
+    if (summary === line.stored || line.isStoring || !isCurrent) return;
+    const { problems, courier } = line.outbox;
+    const { revision } = line;
+    const command = {
+      type: 'recordChannel',
+      id,
+      revision,
+      problems,
+      lastDelivery: courier.last,
+    } as const;
+    line.isStoring = true;
+    line.stored = await replica.propose([command], estimateBytes(problems), 'internal').then(
+      () => summary,
+      () => '',
+    );
+    line.isStoring = false;
+  }
+}
+
+export const hasTarget = (channel: Channel): channel is Channel & { target: ChannelTarget } =>
+  channel.target !== null;
+
+const estimateBytes = (problems: readonly Problem[]): number =>
+  problems.reduce((sum, { alert }) => sum + 400 + alert.text.length, 256);
+
+const summarize = ({ problems, courier: { last } }: Outbox): string =>
+  summarizeProblems(problems) + JSON.stringify([last?.error, last?.retryAt]);
+
+/** Whether this alert could not appear at the moment, even if its cause were still there. */
+function isHidden(
+  state: ClusterState,
+  keys: ReadonlySet<string>,
+  { code, subject }: Alert,
+): boolean {
+  if (code === 'taskUnschedulable') return keys.has('noNodeReady');
+  const kind = ALERT_KINDS[code].subject;
+  if (kind === 'manager' && code !== 'backupFailing')
+    return keys.has(toProblemKey({ code: 'managerSilent', subject }));
+  // A service that is being updated has no alert, although the update may not repair the service.
+  const service = kind === 'service' ? state.services.byId.get(subject ?? '') : undefined;
+  return service !== undefined && service.replicas !== 0 && isRollingOut(service);
+}

@@ -1,0 +1,97 @@
+import { join } from 'node:path';
+import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
+import { createAlert } from '../../model/alert.js';
+import type { Problem } from '../../model/channel.js';
+import { createMessage, isMuted, type NotifierContext } from './context.js';
+import { Courier } from './courier.js';
+import { hasTarget } from './leader.js';
+import { toItem } from './message.js';
+import { Outbox, summarizeProblems } from './outbox.js';
+
+/** The key is the name and the revision of a channel. The times in these problems are dates. */
+export type Notices = Readonly<Record<string, readonly Problem[]>>;
+
+/**
+ * Where a manager keeps what it has said under its own name, since it cannot commit anything without
+ * a leader. People often restart the managers during an outage, and the end must still be announced.
+ */
+export interface NoticeStore {
+  load(): Notices;
+  /** May throw, for example if the disk is full. */
+  save(notices: Notices): void;
+}
+
+export function createNoticeFile(directory: string): NoticeStore {
+  const path = join(directory, 'no-leader');
+  return {
+    load: () => (readChecksummed(path) ?? {}) as Notices,
+    save: (notices) => writeChecksummed(path, notices),
+  };
+}
+
+/** Lets one manager announce that it sees no leader, and later that it sees a leader again. */
+export class LeaderlessNotifier {
+  readonly #context: NotifierContext;
+  readonly #store: NoticeStore;
+  readonly #outboxes = new Map<string, { revision: number; outbox: Outbox }>();
+  /** The cluster's time stands still without a leader, so dates take its place here. */
+  readonly #startedAt: number;
+  /** Added to the monotonic clock, this gives a date that never jumps. */
+  readonly #offsetMs: number;
+  #saved: Notices | null = null;
+
+  constructor(context: NotifierContext, store: NoticeStore) {
+    this.#context = context;
+    this.#store = store;
+    this.#startedAt = context.dateMs();
+    this.#offsetMs = this.#startedAt - context.clock.nowMs();
+  }
+
+  tick(): Promise<void>[] {
+    const { sources, clock } = this.#context;
+    const { replica, config } = sources;
+    const { channels } = replica.state.notifications;
+    for (const [name, { revision, outbox }] of this.#outboxes) {
+      if (channels.get(name)?.revision === revision) continue;
+      outbox.courier.close();
+      this.#outboxes.delete(name);
+    }
+    const text = `Manager ${config.name} sees no leader. Either a majority of the managers is down, or ${config.name} is cut off from the others while the cluster keeps working.`;
+    const seen = {
+      nowMs: clock.nowMs() + this.#offsetMs,
+      alerts: replica.leaderId === 0 ? [createAlert('noLeader', null, text)] : [],
+      observingSince: this.#startedAt,
+      isHidden: () => false,
+      isMuted: isMuted(this.#context),
+    };
+    return [...channels.values()].filter(hasTarget).map(async (channel) => {
+      const { name, revision, target } = channel;
+      this.#saved ??= this.#store.load();
+      const outbox =
+        this.#outboxes.get(name)?.outbox ??
+        new Outbox(
+          new Courier(this.#context, name, target, null),
+          this.#saved[`${name} ${revision}`] ?? [],
+        );
+      this.#outboxes.set(name, { revision, outbox });
+      await outbox.update(channel, seen, (reports) => {
+        const items = reports.map((report) => toItem(report, (at: number): number => at));
+        return { ...createMessage(this.#context, items), manager: config.name };
+      });
+      this.#save(`${name} ${revision}`, outbox.problems);
+    });
+  }
+
+  close(): void {
+    for (const { outbox } of this.#outboxes.values()) outbox.courier.close();
+  }
+
+  /** An ordinary election leaves only a pending problem, which is not worth a write. */
+  #save(key: string, all: readonly Problem[]): void {
+    const problems = all.filter(({ phase }) => phase !== 'pending');
+    const { [key]: before = [], ...others } = this.#saved ?? {};
+    if (summarizeProblems(problems) === summarizeProblems(before)) return;
+    this.#saved = problems.length === 0 ? others : { ...others, [key]: problems };
+    this.#store.save(this.#saved);
+  }
+}

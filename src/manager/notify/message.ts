@@ -1,0 +1,69 @@
+/* What a message says, before it is put into the format of a receiver. */
+import type { Alert } from '../../model/alert.js';
+import { ALERT_KINDS } from '../../model/alert-kinds.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
+import { getAnnounced, type News, OVERFLOW_KEY, type Report } from './problems.js';
+
+export interface Message {
+  readonly clusterId: string;
+  /** The name of the cluster, or its id if it has no name. */
+  readonly cluster: string;
+  /** The manager that speaks only for itself, or null if the message speaks for the cluster. */
+  readonly manager: string | null;
+  /** A test must not be taken for the state of the real problems. */
+  readonly isTest: boolean;
+  readonly items: readonly MessageItem[];
+}
+
+export interface MessageItem extends Pick<Alert, 'level' | 'text'> {
+  readonly news: News;
+  /** Identifies the problem for as long as it lasts. */
+  readonly key: string;
+  /** The code with which the problem was first announced. */
+  readonly code: string;
+  /** Such as `{ service: 'web' }`. It is empty if the problem has no single subject. */
+  readonly labels: Readonly<Record<string, string>>;
+  readonly since: WallTime;
+  readonly endedAt: WallTime | null;
+  /** The command to run next. */
+  readonly command: string;
+}
+
+export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): MessageItem {
+  const { key, alert, since, phase, quietSince } = report.problem;
+  const kind = ALERT_KINDS[alert.code].subject;
+  const { subject } = alert;
+  const hasSubject = kind !== null && subject !== null && key.endsWith(` ${subject}`);
+  const prefix = key === OVERFLOW_KEY ? 'There are too many problems to list, such as: ' : '';
+  return {
+    news: report.news,
+    key,
+    ...getAnnounced(report),
+    text: prefix + alert.text,
+    labels: hasSubject ? { [kind]: subject } : {},
+    since: toDate(since),
+    endedAt: phase === 'ended' && quietSince !== null ? toDate(quietSince) : null,
+    command: getNextCommand(alert),
+  };
+}
+
+/** People paste the command into a shell, so a subject with special characters is not put into it. */
+export function getNextCommand({ code, subject }: Pick<Alert, 'code' | 'subject'>): string {
+  const { next } = ALERT_KINDS[code];
+  if (!next.includes('SUBJECT')) return `quorate ${next}`;
+  const isPlain = subject !== null && /^\w[\w.:/-]*$/.test(subject);
+  return isPlain ? `quorate ${next.replace('SUBJECT', subject)}` : 'quorate status';
+}
+
+/** The test is sent as a problem that is already over, so that it opens no incident. */
+export const createTestItem = (channel: string, at: WallTime): MessageItem => ({
+  news: 'missed',
+  key: 'test',
+  code: 'test',
+  level: 'warn',
+  text: `This is a test of the channel ${channel}. Nothing is wrong.`,
+  labels: {},
+  since: at,
+  endedAt: at,
+  command: 'quorate notify',
+});

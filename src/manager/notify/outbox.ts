@@ -1,0 +1,63 @@
+import { acceptsAlert, type Channel, type Problem } from '../../model/channel.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Courier } from './courier.js';
+import { formatRequest } from './formats.js';
+import type { Message } from './message.js';
+import {
+  listReports,
+  markDelivered,
+  type Observation,
+  type Report,
+  updateProblems,
+} from './problems.js';
+
+/** A message waits this long, so that a lost node and the services on that node share one message. */
+const GATHER_MS = 10_000;
+const MIN_INTERVAL_MS = 30_000;
+
+/** The problems of one channel, and the pace at which messages about them are sent. */
+export class Outbox {
+  problems: readonly Problem[];
+  readonly courier: Courier;
+  #dueSince: ClusterTime | null = null;
+  #sentAt: ClusterTime = Number.NEGATIVE_INFINITY;
+
+  constructor(courier: Courier, problems: readonly Problem[]) {
+    this.courier = courier;
+    this.problems = problems;
+  }
+
+  /**
+   * Takes note of the alerts that the channel accepts. If a message is due, this sends the message,
+   * and resolves when the attempt has ended. The problems are updated before the call returns.
+   */
+  async update(
+    channel: Channel,
+    seen: Observation,
+    toMessage: (reports: readonly Report[]) => Message,
+  ): Promise<void> {
+    const { nowMs } = seen;
+    const alerts = seen.alerts.filter((alert) => acceptsAlert(channel, alert));
+    // If a code has been excluded since, its problems must not be announced as resolved.
+    const accepted = this.problems.filter(({ alert }) => acceptsAlert(channel, alert));
+    this.problems = updateProblems(accepted, { ...seen, alerts });
+    const reports = seen.isMuted ? [] : listReports(this.problems, nowMs);
+    this.#dueSince = reports.length === 0 ? null : (this.#dueSince ?? nowMs);
+    if (this.#dueSince === null || !this.courier.isReady) return;
+    if (nowMs - this.#dueSince < GATHER_MS || nowMs - this.#sentAt < MIN_INTERVAL_MS) return;
+    const { error } = await this.courier.deliver(formatRequest(channel, toMessage(reports)));
+    if (error !== null) return;
+    this.problems = markDelivered(this.problems, reports, nowMs);
+    this.#sentAt = nowMs;
+    this.#dueSince = null;
+  }
+}
+
+/**
+ * A text that changes whenever the problems are worth storing again. It leaves out the texts of the
+ * alerts, which often contain a number that changes every second.
+ */
+export const summarizeProblems = (problems: readonly Problem[]): string =>
+  JSON.stringify(
+    problems.map(({ key, phase, announced, quietSince }) => [key, phase, announced, quietSince]),
+  );

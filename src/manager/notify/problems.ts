@@ -1,0 +1,202 @@
+/*
+ * Decides what to announce. This file is pure: it gets the alerts and the time, and returns values.
+ *
+ * Suppose that the service `web` loses an instance, recovers, loses another instance, and then gets
+ * a failed rollout. The list of alerts changes four times, but a person should get two messages:
+ * one that `web` is in trouble, and one that the trouble is over. So all alerts about `web` are one
+ * *problem*, which goes through these phases:
+ *
+ *   pending  The alert has appeared. If it goes away, the problem is forgotten after ten minutes.
+ *   open     The alert has lasted a minute, or keeps coming back. The problem must be announced.
+ *   ended    There has been no alert for five minutes. The end must be announced.
+ *
+ * An open or ended problem stays in the list until the receiver has accepted a message about its
+ * end. So if a receiver is down during a whole incident, it will hear of the incident afterwards.
+ */
+import type { Alert } from '../../model/alert.js';
+import { ALERT_KINDS } from '../../model/alert-kinds.js';
+import type { Problem } from '../../model/channel.js';
+import type { ClusterTime } from '../../model/time.js';
+
+const MINUTE_MS = 60_000;
+const LASTING_MS = MINUTE_MS;
+const QUIET_MS = 5 * MINUTE_MS;
+const REPEAT_MS = 24 * 60 * MINUTE_MS;
+/** A problem that was announced more recently than this is left out of the daily reminder. */
+const MIN_REMINDER_MS = 60 * MINUTE_MS;
+const FLAPPING = { appearances: 3, withinMs: 10 * MINUTE_MS, totalMs: 5 * MINUTE_MS };
+/** If there are more problems than this, the further ones share one entry. */
+export const MAX_PROBLEMS = 2000;
+export const OVERFLOW_KEY = 'further problems';
+/** Changes beyond this number wait for the next message. */
+const MAX_CHANGES = 500;
+const MAX_TEXT_BYTES = 600;
+
+/** Alerts with the same key are the same problem, whatever their texts and codes are. */
+export function toProblemKey({ code, subject }: Pick<Alert, 'code' | 'subject'>): string {
+  const kind = ALERT_KINDS[code].subject;
+  // The subject of `backupFailing` is the manager that makes the backups, which a failover changes.
+  if (subject === null || kind === 'task' || kind === 'workflow' || code === 'backupFailing')
+    return code;
+  const isOneProblem = kind === 'node' || kind === 'service' || kind === 'queue';
+  return `${isOneProblem ? kind : code} ${subject}`;
+}
+
+export interface Observation {
+  readonly nowMs: ClusterTime;
+  /** The current alerts that the channel accepts, worst first. */
+  readonly alerts: readonly Alert[];
+  /**
+   * When this manager began to observe. A new leader does not know at once whether a disk is still
+   * low, so it does not trust the quiet minutes that its predecessor has counted.
+   */
+  readonly observingSince: ClusterTime;
+  /** Whether a problem cannot be seen at the moment, like the low disk of a dead manager. */
+  isHidden(problem: Problem): boolean;
+  readonly isMuted: boolean;
+}
+
+/** Returns the problems after one more look at the alerts. */
+export function updateProblems(problems: readonly Problem[], seen: Observation): Problem[] {
+  const known = new Set(problems.map(({ key }) => key));
+  const alerts = new Map<string, Alert>();
+  for (const alert of seen.alerts) {
+    let key = toProblemKey(alert);
+    if (!known.has(key) && known.size >= MAX_PROBLEMS) key = OVERFLOW_KEY;
+    known.add(key);
+    if (!alerts.has(key)) alerts.set(key, { ...alert, text: shorten(alert.text) });
+  }
+  const updated = problems.flatMap((problem) => {
+    const alert = alerts.get(problem.key);
+    alerts.delete(problem.key);
+    return alert ? withAlert(problem, alert, seen.nowMs) : (withoutAlert(problem, seen) ?? []);
+  });
+  for (const [key, alert] of alerts) updated.push(createProblem(key, alert, seen.nowMs));
+  return updated;
+}
+
+function shorten(text: string): string {
+  const { read } = new TextEncoder().encodeInto(text, new Uint8Array(MAX_TEXT_BYTES));
+  return read < text.length ? `${text.slice(0, read)}…` : text;
+}
+
+const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem => ({
+  key,
+  alert,
+  since: nowMs,
+  appearedAt: [nowMs],
+  earlierMs: 0,
+  badSince: alert.level === 'bad' ? nowMs : null,
+  quietSince: null,
+  phase: 'pending',
+  announced: null,
+});
+
+function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
+  const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
+  const problem = { ...before, alert, badSince, quietSince: null };
+  if (before.phase !== 'pending') return { ...problem, phase: 'open' };
+  if (before.quietSince !== null) {
+    // After five quiet minutes, the earlier appearances count only towards the three in ten minutes.
+    const isFresh = nowMs - before.quietSince >= QUIET_MS;
+    const lastedMs = before.quietSince - (before.appearedAt.at(-1) ?? before.since);
+    problem.appearedAt = [...before.appearedAt, nowMs].slice(-FLAPPING.appearances);
+    problem.earlierMs = isFresh ? 0 : before.earlierMs + lastedMs;
+  }
+  const [first = nowMs] = problem.appearedAt;
+  const last = problem.appearedAt.at(-1) ?? nowMs;
+  if (isFlapping(problem, nowMs)) return { ...problem, phase: 'open', since: first };
+  return nowMs - last >= LASTING_MS ? { ...problem, phase: 'open', since: last } : problem;
+}
+
+/**
+ * When the machines restart in turn, each node or manager is away once, but a service or the whole
+ * cluster can be affected briefly by every restart. Their alerts must therefore add up to five
+ * minutes. A service that crashes does not depend on this rule, because it has an alert of its own.
+ */
+function isFlapping({ alert, appearedAt, earlierMs }: Problem, nowMs: ClusterTime): boolean {
+  if (appearedAt.length < FLAPPING.appearances) return false;
+  const kind = alert.subject === null ? null : ALERT_KINDS[alert.code].subject;
+  if (kind === null || kind === 'service' || kind === 'task') return earlierMs >= FLAPPING.totalMs;
+  return nowMs - (appearedAt[0] ?? 0) <= FLAPPING.withinMs;
+}
+
+/** Returns null if the problem can be forgotten. */
+function withoutAlert(before: Problem, seen: Observation): Problem | null {
+  const { nowMs, observingSince, isMuted } = seen;
+  // Nobody wants to hear later of what came and went during a maintenance.
+  if (isMuted && before.announced === null) return null;
+  if (before.phase === 'open' && seen.isHidden(before)) return { ...before, quietSince: null };
+  const quietSince = before.quietSince ?? nowMs;
+  const problem = { ...before, quietSince, badSince: null };
+  if (before.phase === 'pending') return nowMs - quietSince > FLAPPING.withinMs ? null : problem;
+  const hasEnded = nowMs - Math.max(quietSince, observingSince) >= QUIET_MS;
+  return hasEnded ? { ...problem, phase: 'ended' } : problem;
+}
+
+/**
+ * What a message says about a problem. `worse`: a warning that was announced has become `bad`.
+ * `missed`: the problem has ended before its beginning could be delivered. `unchanged`: only
+ * receivers that expect the whole list in each message are told.
+ */
+export type News = 'new' | 'worse' | 'reminder' | 'ended' | 'missed' | 'unchanged';
+
+export interface Report {
+  readonly news: News;
+  readonly problem: Problem;
+}
+
+const ORDER: readonly News[] = ['new', 'worse', 'missed', 'ended', 'reminder', 'unchanged'];
+
+/** The contents of the next message, most important first. The list is empty if nothing is due. */
+export function listReports(problems: readonly Problem[], nowMs: ClusterTime): Report[] {
+  // All reminders are sent together, so that ten open problems cause one message a day.
+  const reminds = problems.some(
+    ({ quietSince, announced }) =>
+      quietSince === null && announced !== null && nowMs - announced.at >= REPEAT_MS,
+  );
+  const rank = ({ news, problem }: Report): number =>
+    2 * ORDER.indexOf(news) + Number(problem.alert.level === 'warn');
+  const reports = problems
+    .filter(({ phase }) => phase !== 'pending')
+    .map((problem) => ({ news: getNews(problem, reminds, nowMs), problem }))
+    .sort((a, b) => rank(a) - rank(b));
+  if (reports.every(({ news }) => news === 'unchanged')) return [];
+  return reports.filter(({ news }, index) => index < MAX_CHANGES || news === 'unchanged');
+}
+
+function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
+  const { phase, announced, badSince, quietSince } = problem;
+  if (phase === 'ended') return announced === null ? 'missed' : 'ended';
+  if (announced === null) return 'new';
+  if (announced.level === 'warn' && badSince !== null && nowMs - badSince >= LASTING_MS)
+    return 'worse';
+  return reminds && quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS
+    ? 'reminder'
+    : 'unchanged';
+}
+
+/**
+ * Returns the problems after the receiver has accepted a message with `reports`. The problems may
+ * have changed while the message was on its way.
+ */
+export function markDelivered(
+  problems: readonly Problem[],
+  reports: readonly Report[],
+  nowMs: ClusterTime,
+): Problem[] {
+  const byKey = new Map(reports.map((report) => [report.problem.key, report]));
+  return problems.flatMap((problem) => {
+    const report = byKey.get(problem.key);
+    if (report === undefined || report.news === 'unchanged') return problem;
+    if (report.problem.phase === 'ended')
+      return problem.phase === 'ended' ? [] : createProblem(problem.key, problem.alert, nowMs);
+    return { ...problem, announced: { ...getAnnounced(report), at: nowMs } };
+  });
+}
+
+/** The code and the level under which a receiver knows a problem once it has got this report. */
+export function getAnnounced({ news, problem }: Report): Pick<Alert, 'code' | 'level'> {
+  const { code, level } = problem.announced ?? problem.alert;
+  return { code, level: news === 'worse' ? 'bad' : level };
+}

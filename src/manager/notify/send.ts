@@ -1,0 +1,50 @@
+import type { IncomingMessage } from 'node:http';
+import type { ChannelTarget } from '../../model/channel.js';
+import type { OutgoingRequest } from './formats.js';
+
+export interface Response {
+  readonly status: number;
+  /** The `Retry-After` header, or null. */
+  readonly retryAfter: string | null;
+}
+
+/**
+ * The port through which messages leave the manager. It makes one request, and resolves as soon as
+ * the status has arrived. It must reject when `signal` is aborted. The message of a rejection may
+ * contain parts of the URL, so callers must use only its `code`.
+ */
+export type Send = (
+  target: ChannelTarget,
+  request: OutgoingRequest,
+  signal: AbortSignal,
+) => Promise<Response>;
+
+/** Follows no redirect, because a redirect could lead the authorization header to another host. */
+export const createHttpSend =
+  (version: string): Send =>
+  async ({ url, authorization }, { method, headers, body }, signal) => {
+    const address = new URL(url);
+    const { request } = await (address.protocol === 'https:'
+      ? import('node:https')
+      : import('node:http'));
+    const options = {
+      method,
+      signal,
+      // Messages are rare, so each gets a connection of its own, which cannot have gone stale.
+      agent: false,
+      headers: {
+        ...headers,
+        'user-agent': `Quorate/${version}`,
+        ...(authorization !== null && { authorization }),
+      },
+    };
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      request(address, options, resolve).on('error', reject).end(body);
+    });
+    // The body is not read, because it may be endless, and error pages often repeat the URL.
+    response.destroy();
+    return {
+      status: response.statusCode ?? 0,
+      retryAfter: response.headers['retry-after'] ?? null,
+    };
+  };

@@ -101,6 +101,47 @@ class BackendTests(unittest.TestCase):
             self.assertEqual(self.tried, [])
         self.assertEqual(self.tried, [1])
 
+    def test_the_task_of_a_commit_hook_does_not_wait_for_another_database(self):
+        with suppress(ZeroDivisionError), transaction.atomic("other"):
+            with transaction.atomic():
+                transaction.on_commit(lambda: work.enqueue(1))
+                transaction.on_commit(lambda: async_to_sync(work.aenqueue)(2))
+            transaction.on_commit(lambda: work.enqueue(3))
+            self.assertEqual(self.tried, [1, 2, 3])
+            work.enqueue(4)
+            fail()
+        self.assertEqual(self.tried, [1, 2, 3])
+
+    def test_a_commit_hook_waits_for_a_transaction_of_its_own(self):
+        def hook():
+            with transaction.atomic():
+                work.enqueue(1)
+                self.assertEqual(self.tried, [])
+            with suppress(ZeroDivisionError), transaction.atomic():
+                work.enqueue(2)
+                fail()
+            with transaction.atomic("other"):
+                work.enqueue(3)
+
+        with transaction.atomic("other"):
+            with transaction.atomic():
+                transaction.on_commit(hook)
+            self.assertEqual(self.tried, [1])
+        self.assertEqual(self.tried, [1, 3])
+
+    def test_a_discarded_task_is_logged_once(self):
+        with self.assertLogs("quorate.django", "DEBUG") as logs:
+            with transaction.atomic():
+                work.enqueue(1)
+                with suppress(ZeroDivisionError), transaction.atomic():
+                    work.enqueue(2)
+                    fail()
+            with suppress(ZeroDivisionError), transaction.atomic("other"), transaction.atomic():
+                work.enqueue(3)
+                fail()
+        seen = [(each.levelname, *each.task_result.args) for each in logs.records]
+        self.assertEqual(seen, [("DEBUG", 2), ("DEBUG", 3)])
+
     def test_aenqueue_sees_the_transaction_of_its_caller(self):
         with transaction.atomic():
             async_to_sync(work.aenqueue)(1)

@@ -1,6 +1,7 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
 import { SCHEDULE_ROWS } from '../model/options/schedule.js';
+import { REQUEST_ROWS } from '../model/options/task.js';
 import { QuorateError } from '../protocol/errors.js';
 import {
   type Handlers,
@@ -10,6 +11,7 @@ import {
   type ResultOf,
   withInput,
 } from '../protocol/handlers.js';
+import { nearest } from '../protocol/nearest.js';
 import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schemas/schedules.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
@@ -431,12 +433,12 @@ function checkScheduleOptions(options: unknown): void {
       'invalidRequest',
       "schedule: the options are missing. They are the fourth argument, after the handler's input, so pass null if there is no input: schedule('nightly', 'report', null, { cron: '0 2 * * *' })",
     );
+  const names = [...Object.keys(SCHEDULE_ROWS), ...Object.keys(REQUEST_ROWS)];
   for (const name of Object.keys(options)) {
     const plain = name.toLowerCase().replace(/[^a-z]/g, '');
-    const meant = Object.keys(SCHEDULE_ROWS).find(
-      (each) => each.toLowerCase() === (SCHEDULE_SYNONYMS.get(plain) ?? plain),
-    );
-    if (meant !== undefined && meant !== name)
+    if (Object.hasOwn(REQUEST_ROWS, name)) continue;
+    const meant = nearest(SCHEDULE_SYNONYMS.get(plain) ?? name, names);
+    if (meant !== null && meant !== name && Object.hasOwn(SCHEDULE_ROWS, meant))
       throw new QuorateError(
         'invalidRequest',
         `schedule: unknown option '${name}'; did you mean ${meant}?`,

@@ -40,6 +40,15 @@ export const mayRunAgain = ({ options }: Pick<Task, 'options'>): boolean =>
 /** Whether the task must not start again by itself once its code may have run. */
 export const isAtMostOnce = (task: Task): boolean => !mayRunAgain(task) && isJob(task.options);
 
+/**
+ * Returns how many lost attempts count towards `maxLostAttempts`. The count starts again whenever
+ * the handler finishes a new step. A prefetched attempt that was lost while it may still have been
+ * waiting for a slot never counts. Only the first attempt of a task can be prefetched.
+ */
+export const countLosses = ({ status }: Pick<Task, 'status'>): number =>
+  status.lostAttempts -
+  Math.max(status.history?.lostBefore ?? 0, status.prefetch === 'lost' ? 1 : 0);
+
 /** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
 export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean =>
   outcome !== 'rejected' &&

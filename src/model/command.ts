@@ -51,6 +51,8 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly reason: string;
       readonly force?: true;
+      /** A task that has started is left alone (`cancelUnlessStarted`). From cluster version 5 on. */
+      readonly unlessStarted?: true;
     }
   /**
    * Retries a task that has failed or was cancelled, or ends the backoff of a pending task. With

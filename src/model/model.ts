@@ -509,6 +509,11 @@ export const NEW_STATUS = {
    * Set if the first attempt was prefetched, and is waiting for a slot or was lost while waiting.
    */
   prefetch: null as PrefetchState | null,
+  /**
+   * The reason of a cancel that has found the task prefetched, or null. The task will be cancelled
+   * if it is handed back or lost. The field is cleared as soon as the task is known to have started.
+   */
+  prefetchCancel: null as string | null,
   /** The epoch of the current or last attempt. */
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,

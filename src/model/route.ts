@@ -32,6 +32,8 @@ export interface RouteClaim {
   readonly at: ClusterTime;
   /** Orders the claims of one millisecond. It is 0 for a claim from before cluster version 4. */
   readonly revision: number;
+  /** Set for a claim from cluster version 5 on, when the path prefix `/` wins no route any more. */
+  readonly ignoresRootPrefix?: true;
 }
 
 /** One router of Traefik. */
@@ -72,6 +74,16 @@ export function listRouters(route: ServiceRoute): readonly Router[] {
 
 export const listMatches = (route: ServiceRoute | null): string[] =>
   route === null ? [] : listRouters(route).flatMap(({ matches }) => matches);
+
+const ROOT_PREFIX = ` && ${formatRule(undefined, '/')}`;
+
+/** Every path begins with `/`, so that prefix adds nothing to a host. Other matches stay as they are. */
+export const withoutRootPrefix = (match: string): string =>
+  match.endsWith(ROOT_PREFIX) ? match.slice(0, -ROOT_PREFIX.length) : match;
+
+/** The same match, with the path prefix `/` added or removed. */
+export const toggleRootPrefix = (match: string): string =>
+  match.endsWith(ROOT_PREFIX) ? withoutRootPrefix(match) : match + ROOT_PREFIX;
 
 const SIMPLE_MATCHER = /^(?:Host\([`"]([\w.-]+)[`"]\)|PathPrefix\([`"](\/[\w.~/-]*)[`"]\))$/;
 

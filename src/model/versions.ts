@@ -62,6 +62,8 @@ export const RULES = {
   backupStore: { since: 5 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
   batchCountsPacks: { since: 3 },
+  /** A cancel can apply only if its task has not started, which marks a prefetched task. */
+  cancelUnlessStarted: { since: 5 },
   /** A failed attempt stores the details of its error. */
   errorDetails: { since: 2 },
   /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */
@@ -98,6 +100,8 @@ export const RULES = {
   quotas: { since: 2 },
   /** A worker whose session is newer than that of its lost node may reconnect. */
   rejoinAfterRestore: { since: 3 },
+  /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
+  rootPrefixIsNoPrefix: { since: 5 },
   /** A service stores since when it has had each part of its route (queries/routes.ts). */
   routeClaims: { since: 4 },
   /** A route can have `hosts`. */

@@ -54,6 +54,7 @@ import type { NodeId, TaskId } from '../model/ids.js';
 import type { Task, TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
+import type { Chains } from './chains.js';
 import type { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import type { IndexedNode } from './nodes/node-group.js';
@@ -79,6 +80,7 @@ export interface PassContext {
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
   readonly firstWriters: FirstWriters;
+  readonly chains: Chains;
   /**
    * Tasks that exclude every node on which their class fits, each with the NodeIndex.clock at which
    * that was found.
@@ -91,6 +93,7 @@ export interface PassContext {
   /** The earliest time at which one of those exclusions ends by itself. */
   exclusionEndsAt: ClusterTime;
   readonly budget: number;
+  isFeasible(schedulingClass: SchedulingClass): boolean;
 }
 
 /** Only the first blocked classes of a pass try to reserve a node. */
@@ -378,10 +381,12 @@ export class Pass {
     return nodes.findBest(query) ?? reservations.findAdmitting(query, spec);
   }
 
-  #place({ task, requirements, schedulingClass }: NextTask, indexed: IndexedNode): void {
-    const { nodes, reservations } = this.#context;
+  #place(next: NextTask, indexed: IndexedNode): void {
+    const { task, requirements, schedulingClass } = next;
+    const { nodes, reservations, chains } = this.#context;
     const { node } = indexed;
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
+    chains.onPlaced(next, this.#order.nowMs);
     this.#order.take();
     if (hasBetterNode(this.#context.state, task, node))
       this.#onOutliers.set(node, [...(this.#onOutliers.get(node) ?? []), task]);

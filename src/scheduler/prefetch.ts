@@ -18,8 +18,11 @@
  *   use the same slot. So that node's prefetched tasks run out, and an ordinary pass gives the slot
  *   to whichever task is next. A backlog that only a limit holds back closes its nodes too.
  *   So does one that waits for a device, for memory or for a handler's own concurrency.
- * - No task is prefetched while a less urgent one is due. Another node would take that one as soon
- *   as it had a free slot, and then have no slot for the urgent task if it were handed back.
+ * - No task is prefetched while a less urgent task is due that could use one of the same nodes
+ *   (less-urgent.ts).
+ * - No task is prefetched into the way of a chain of tasks that has just overtaken it (chains.ts).
+ * - A node gets nothing while it has a job that a crash would fail for good. A prefetched task starts
+ *   before the result of the task before it is stored, and could take that result with it.
  * - A node whose handler has become slow reports no success, and so gets nothing more.
  * - Run times are in the leader's memory only. `assign` checks everything else again.
  *
@@ -31,15 +34,16 @@ import {
   canPrefetchOn,
   isPrefetchable,
   lacksOnlySlots,
+  survivesLoss,
 } from '../cluster/queries/prefetch.js';
 import type {
   NodeEntry,
   NodeLoad,
-  QueueEntry,
   Requirements,
   SchedulingClass,
 } from '../cluster/state/entries.js';
 import { addLoad, addUsage, canEverFit, copyLoad } from '../cluster/state/fit.js';
+import { isPaused } from '../cluster/state/queues/paused.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { AssignedPair, Command } from '../model/command.js';
 import { handlerOf } from '../model/model.js';
@@ -47,7 +51,8 @@ import { addToSum } from '../model/multimap.js';
 import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS, type RunTime } from '../model/prefetch.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
-import { groupByRequirements, type WaitingTask } from './in-flight/new-tasks.js';
+import { groupByRequirements } from './in-flight/new-tasks.js';
+import { LessUrgentWork } from './less-urgent.js';
 import { type NextTask, TaskOrder } from './order/order.js';
 import type { PassContext } from './pass.js';
 import type { Offers } from './room/offers.js';
@@ -63,8 +68,6 @@ const LIMIT_HORIZON_MS = 1000;
 const MAX_CLASSES = 256;
 /** One plan considers at most this many nodes. */
 const MAX_NODES = 256;
-/** To find the lowest priority, a plan reads at most this many groups and grouped tasks of a queue. */
-const MAX_PRIORITY_READS = 256;
 
 /** A node during one plan. */
 interface Candidate {
@@ -108,29 +111,22 @@ export class Prefetcher {
     maxPairs: number,
     nowMs: ClusterTime,
   ): AssignedPair[] {
-    const { state, inFlight, firstWriters } = this.#context;
+    const { state, inFlight, firstWriters, chains } = this.#context;
     const { active } = state.queues;
     // First writers and unbound replicas wait for a free slot too, but have no place in the order.
     if (active.size > MAX_CLASSES || firstWriters.waiting.size > 0 || this.#offers.hasReplicas)
       return [];
     const candidates = new Set(this.#findCandidates(commands, placed, nowMs));
     if (candidates.size === 0) return [];
+    chains.watch(nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
-    order.addFreed();
-    const arrivals = inFlight.arrivals();
-    order.addArrivals(arrivals);
-    for (const { requirements } of groupByRequirements(arrivals))
-      dropAwaited(candidates, requirements, false);
-    for (const schedulingClass of active) {
-      order.add(schedulingClass);
-      dropAwaited(candidates, schedulingClass, this.#waitsForLimit(schedulingClass, order, nowMs));
-    }
-    const lowestPriority = findLowestPriority(active, arrivals);
+    const lessUrgent = this.#readWaiting(order, candidates, nowMs);
     const pairs: AssignedPair[] = [];
     while (candidates.size > 0 && pairs.length < maxPairs) {
       const next = order.peek();
-      if (next === null || next.task.options.priority > lowestPriority) break;
-      const chosen = this.#choose(candidates, next, nowMs);
+      if (next === null) break;
+      const mayPrefetch = isPrefetchable(state, next.task, nowMs) && !lessUrgent.blocks(next);
+      const chosen = this.#choose(candidates, next, mayPrefetch, nowMs);
       if (chosen === null) {
         order.skipClass();
         continue;
@@ -141,9 +137,33 @@ export class Prefetcher {
       const queues = this.#latestQueues.get(node) ?? [];
       if (queues.push(schedulingQueueOf(next.requirements)) > MAX_PREFETCHED_TASKS) queues.shift();
       this.#latestQueues.set(node, queues);
+      chains.onPlaced(next, nowMs);
       order.take();
     }
     return pairs;
+  }
+
+  /** Adds the waiting tasks to the order, and removes the candidates that those tasks need free. */
+  #readWaiting(order: TaskOrder, candidates: Set<Candidate>, nowMs: ClusterTime): LessUrgentWork {
+    const { state, inFlight } = this.#context;
+    const arrivals = inFlight.arrivals();
+    order.addFreed();
+    order.addArrivals(arrivals);
+    const arriving = groupByRequirements(arrivals).filter(
+      ({ requirements }) => !isPaused(state.paused, schedulingQueueOf(requirements)),
+    );
+    for (const { requirements } of arriving) dropAwaited(candidates, requirements, false);
+    const startable: SchedulingClass[] = [];
+    for (const each of state.queues.active) {
+      const { name } = each.queueEntry;
+      if (isPaused(state.paused, name)) continue;
+      order.add(each);
+      const waitsForLimit = this.#waitsForLimit(each, order, nowMs);
+      dropAwaited(candidates, each, waitsForLimit);
+      if (waitsForLimit || (order.isOpen(name) && each.placeable > each.heldByGroup))
+        startable.push(each);
+    }
+    return new LessUrgentWork(this.#context, startable, arriving);
   }
 
   /**
@@ -183,10 +203,19 @@ export class Prefetcher {
    * Returns the first candidate with room for the task, and moves it to the end so that nodes take
    * turns. Removes the candidates before it that could run the task. Without a result, that is all of them.
    */
-  #choose(candidates: Set<Candidate>, next: NextTask, nowMs: ClusterTime): Candidate | null {
-    const mayPrefetch = isPrefetchable(this.#context.state, next.task, nowMs);
+  #choose(
+    candidates: Set<Candidate>,
+    next: NextTask,
+    mayPrefetch: boolean,
+    nowMs: ClusterTime,
+  ): Candidate | null {
+    const links = mayPrefetch ? this.#context.chains.listOvertaking(next, nowMs) : [];
     for (const each of candidates) {
-      if (mayPrefetch && this.#hasRoom(each, next, nowMs)) {
+      if (
+        mayPrefetch &&
+        this.#hasRoom(each, next, nowMs) &&
+        !links.some((link) => canEverFit(each.node, link))
+      ) {
         candidates.delete(each);
         candidates.add(each);
         return each;
@@ -218,6 +247,8 @@ export class Prefetcher {
       if (count !== undefined && task && this.#getRunMs(node, handlerOf(task.run), nowMs) === null)
         successes.set(node, count - 1);
     }
+    for (const { node, task } of inFlight.listAssigned())
+      if (!survivesLoss(task)) successes.delete(node);
     const candidates: Candidate[] = [];
     for (const [node, quickSlots] of successes) {
       if (quickSlots <= 0 || nodes.get(node)?.isClosed !== false) continue;
@@ -227,7 +258,8 @@ export class Prefetcher {
       if (
         load.used.slots >= node.capacity.slots &&
         acceptsPrefetched(state, node) &&
-        listReservedCapacity(node, reservations, nowMs).length === 0
+        listReservedCapacity(node, reservations, nowMs).length === 0 &&
+        !hasFragileJob(node)
       )
         candidates.push({ node, load, quickSlots });
     }
@@ -264,28 +296,7 @@ function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLim
       candidates.delete(each);
 }
 
-/** The lowest priority among the due tasks, of which those in groups are only sampled. */
-function findLowestPriority(
-  classes: Iterable<SchedulingClass>,
-  arrivals: readonly WaitingTask[],
-): number {
-  let lowest = Number.POSITIVE_INFINITY;
-  for (const { options } of arrivals) lowest = Math.min(lowest, options.priority);
-  const queues = new Set<QueueEntry>();
-  for (const { priorityQueues, queueEntry } of classes) {
-    queues.add(queueEntry);
-    const last = priorityQueues.at(-1);
-    if (last !== undefined && (last.first !== null || last.requeued.items.length > 0))
-      lowest = Math.min(lowest, last.priority);
-  }
-  for (const { groups } of queues) {
-    let reads = MAX_PRIORITY_READS;
-    for (const { lanes } of groups.values()) {
-      if (--reads <= 0) break;
-      for (const { due } of lanes.values())
-        for (let n = due.items.length - 1; n >= 0 && reads > 0; n--, reads--)
-          lowest = Math.min(lowest, (due.items[n] as WaitingTask).options.priority);
-    }
-  }
-  return lowest;
+function hasFragileJob({ assigned }: NodeEntry): boolean {
+  for (const task of assigned.values()) if (!survivesLoss(task)) return true;
+  return false;
 }

@@ -5,6 +5,7 @@ import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
 import { hasRule } from '../model/versions.js';
+import { Chains } from './chains.js';
 import { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import { type IndexedNode, SLOTS } from './nodes/node-group.js';
@@ -46,6 +47,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly reservations: Reservations;
   readonly preemptions: Preemptions;
   readonly prefetcher: Prefetcher;
+  readonly chains: Chains;
   readonly #offers: Offers;
   readonly firstWriters: FirstWriters;
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
@@ -88,6 +90,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedClasses = new Set(state.queues.active);
     this.#changedNodes = new Set(state.nodes.values());
     this.preemptions = new Preemptions(this);
+    this.chains = new Chains(state);
     this.prefetcher = new Prefetcher(this, this.#offers);
   }
 

@@ -68,6 +68,12 @@ const ignore = (): void => {};
 
 export const silentLogger: Logger = { log() {}, child: () => silentLogger };
 
+/** Like `logger.child`, for fields whose values can change. They are read for each record. */
+export const withCurrentFields = (logger: Logger, read: () => Record<string, unknown>): Logger => ({
+  log: (level, message, fields) => logger.child(read()).log(level, message, fields),
+  child: (fields) => withCurrentFields(logger, () => ({ ...read(), ...fields })),
+});
+
 type LogMethod = (message: never, ...args: never[]) => unknown;
 /** The methods of `console`, pino, bunyan and winston. NestJS has `log` instead of `info`. */
 export type ExternalLogger = { debug?: LogMethod; warn: LogMethod; error: LogMethod } & (

@@ -5,7 +5,7 @@ import type { Resources } from '../model/model.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
-import { type Logger, toLogger } from '../shared/logger.js';
+import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import type { ConnectionPort } from './connection/port.js';
 import { openConnections } from './connection/thread.js';
@@ -53,6 +53,7 @@ import { TaskLogs } from './task/logs.js';
 import { OutputPrinter } from './task/output-printer.js';
 import { Outbox } from './task/reports.js';
 import { ResultCache } from './task/result-cache.js';
+import { StdoutRelay } from './task/stdout-relay.js';
 import { TaskMeter } from './task/task-meter.js';
 import { Volumes } from './volumes/volumes.js';
 
@@ -142,7 +143,8 @@ export class Worker {
     this.#options = { ...options, nodeId };
     checkAddresses(options.managers);
     this.#clock = options.clock ?? systemClock;
-    this.#logger = toLogger(options.logger).child({ nodeId });
+    // The worker may take another name later, if the node that it wanted is served by another worker.
+    this.#logger = withCurrentFields(toLogger(options.logger), () => ({ nodeId: this.nodeId }));
     this.#random = options.random ?? systemRandom;
     this.#identity = options.identity ?? createIdentity(nodeId, this.#random);
     this.#connection = options.connection ?? null;
@@ -247,7 +249,12 @@ export class Worker {
       this.#clock,
       this.#logger,
       options.printTaskOutput === true
-        ? new OutputPrinter(process.stdout, () => this.nodeId, this.#clock, this.#logger)
+        ? new OutputPrinter(
+            StdoutRelay.open() ?? process.stdout,
+            () => this.nodeId,
+            this.#clock,
+            this.#logger,
+          )
         : null,
     );
     this.#volumes = new Volumes({
@@ -730,6 +737,7 @@ export class Worker {
     await this.#volumes.close();
     this.#secrets?.close();
     await this.#metrics?.close();
+    await this.#logs.printer?.close();
     await this.#identity.release();
     this.#unhook();
   }

@@ -306,6 +306,21 @@ for (const [settings, workers] of [
     seen.shows({ [WORKERS]: null });
   });
 
+situation('autoscaling with short tasks that no scrape sees', THREE, async (cluster, seen) => {
+  await cluster.call('upsertQueue', { params: { id: 'sendEmail' }, body: { weight: 2 } });
+  await cluster.join('w1', 'a');
+  let second = 0;
+  await cluster.run(3, async () => {
+    if (second++ % 3 > 0) return;
+    await cluster.submit(1, { queue: 'sendEmail' });
+    await cluster.elapse(1);
+    await cluster.finish();
+  });
+  seen.shows({ [WORKERS]: 1 });
+  await cluster.run(6);
+  seen.shows({ [WORKERS]: 0 });
+});
+
 situation('one node is drained and switched off, and another dies', {}, async (cluster, seen) => {
   for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
   await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });

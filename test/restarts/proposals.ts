@@ -52,6 +52,15 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
       pairs: ids.map((id) => ({ taskId: id, nodeId: node, prefetched: true })),
     };
   },
+  // A cancel by filter rarely meets a prefetched task.
+  cancel(state, draw) {
+    if (!hasRule(state, 'cancelUnlessStarted')) return null;
+    const id = taskId(draw.newId());
+    const pairs = [{ taskId: id, nodeId: nodeId(draw.node()), prefetched: true } as const];
+    const run = { type: 'handler', name: 'b', input: null } as const;
+    const prelude: Command[] = [submit(id, { run }), { type: 'assign', pairs }];
+    return { prelude, taskId: id, reason: 'emptied', unlessStarted: true };
+  },
   updateSettings: (state) =>
     hasRule(state, 'proxyRemembered') ? { settings: { hasProxy: true } } : null,
   recordChannel({ notifications }, { one, date }) {

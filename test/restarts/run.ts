@@ -18,7 +18,7 @@ import { CALLS, type Call, Draw, type Scene } from './calls.js';
 import { PROPOSALS } from './proposals.js';
 import { type PreviousRelease, Replicas } from './replicas.js';
 
-/** These fields came with cluster version 4, which brought no new type of command. */
+/** These fields came with cluster versions 4 and 5, in commands that existed before. */
 const NEW_FIELDS = [
   'hasFilePermissions',
   'hasProxy',
@@ -27,6 +27,7 @@ const NEW_FIELDS = [
   'isPostponed',
   'outputTimes',
   'prefetched',
+  'unlessStarted',
 ];
 
 /** What runs have reached, so that a test can tell that they do not only collect rejections. */

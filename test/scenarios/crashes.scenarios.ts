@@ -21,6 +21,24 @@ async function crashDuringReports(
 
 export const scenarios: Scenario[] = [
   {
+    name: 'a handler with one attempt closes its own worker, to recycle it',
+    max: { longestSeconds: 1 },
+    async run(app) {
+      const { cluster, client, effect } = app;
+      const handlers = {
+        async recycle() {
+          effect('recycle');
+          const [first] = cluster.workers;
+          void first?.close({ timeout: '60s' });
+          await cluster.sleep('1s');
+        },
+      };
+      await client.submit('recycle', null, { maxAttempts: 1 });
+      await app.startWorkers(2, { handlers });
+      await app.finish('2m');
+    },
+  },
+  {
     name: 'one crash during 60 reports of 20 s, and then an urgent mail',
     max: { urgentSeconds: 20, longestSeconds: 131 },
     under: {

@@ -11,16 +11,23 @@ and has no public way to learn of that. So the hooks of a commit run inside `_ru
   a submit fails            it is logged, the other hooks run, and the commit then raises the first error
   the cluster is down       the remaining tasks are logged without a try, so a view waits only once
   another's hook raises     the tasks behind that hook are still submitted
+
+A commit hook belongs to data that is already committed. So a task that such a hook enqueues does not wait
+for the transactions that were open on other databases when the hook began, because their rollback would
+drop it. It waits only for the atomic blocks that the hook has opened itself.
 """
 
 from __future__ import annotations
 
+import functools
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
 from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
 
 from ..client import QuorateClient, QuorateError
 
@@ -39,6 +46,8 @@ class Submit:
     announce: Callable[[], None]
     """Sends Django's signal. Its error does not mean that the task is lost."""
     open_transactions: int = 0
+    is_dropped: bool = False
+    """Whether the log already says that the task was not submitted."""
 
 
 @dataclass
@@ -69,6 +78,19 @@ class _Hook:
                 raise
             commit.errors.append(error)
 
+    def __del__(self) -> None:
+        # Django tells nobody of a rollback or a closed connection. It only lets go of the hooks.
+        if self.has_run or self.submit.is_dropped:
+            return
+        self.submit.is_dropped = True
+        result = self.submit.result
+        logger.debug(
+            "Task %s (id %s) was discarded, because its transaction was rolled back",
+            result.task.module_path,
+            result.id,
+            extra={"task_result": result},
+        )
+
 
 def defer_to_commit(submit: Submit) -> bool:
     """Returns False if this thread has no open transaction, so that the caller must submit now."""
@@ -76,20 +98,53 @@ def defer_to_commit(submit: Submit) -> bool:
     databases = [
         each
         for each in connections.all(initialized_only=True)
-        if each.in_atomic_block and each.commit_on_exit
+        if each.commit_on_exit and len(each.atomic_blocks) > getattr(each, "_quorate_outer_blocks", 0)
     ]
     submit.open_transactions = len(databases)
     for database in databases:
-        _wrap_hooks(database)
         database.on_commit(_Hook(submit))
     return bool(databases)
 
 
-def _wrap_hooks(database: Any) -> None:
-    if not getattr(database, "_quorate_wraps_hooks", False):
-        run_all = database.run_and_clear_commit_hooks
-        database.run_and_clear_commit_hooks = lambda: _run_hooks(database, run_all)
-        database._quorate_wraps_hooks = True
+@contextmanager
+def _inside_hooks() -> Iterator[None]:
+    """Notes on each connection how many atomic blocks were open before the hooks began."""
+    opened = [each for each in connections.all(initialized_only=True) if each.in_atomic_block]
+    before = [getattr(each, "_quorate_outer_blocks", 0) for each in opened]
+    for each in opened:
+        each._quorate_outer_blocks = len(each.atomic_blocks)
+    try:
+        yield
+    finally:
+        for each, count in zip(opened, before):
+            each._quorate_outer_blocks = count
+
+
+def _wrap_hooks() -> None:
+    """Wraps all connections, because the first `enqueue` on a connection may come from one of its hooks."""
+    run_all = BaseDatabaseWrapper.run_and_clear_commit_hooks
+    on_commit = BaseDatabaseWrapper.on_commit
+
+    @functools.wraps(run_all)
+    def run_all_wrapped(database: Any) -> None:
+        if not database.run_on_commit:
+            return run_all(database)  # type: ignore[no-any-return]
+        with _inside_hooks():
+            _run_hooks(database, lambda: run_all(database))
+
+    @functools.wraps(on_commit)
+    def on_commit_wrapped(database: Any, *args: Any, **kwargs: Any) -> None:
+        if database.in_atomic_block:
+            return on_commit(database, *args, **kwargs)  # type: ignore[no-any-return]
+        # Outside a transaction, the data is committed already, and Django calls the hook at once.
+        with _inside_hooks():
+            on_commit(database, *args, **kwargs)
+
+    BaseDatabaseWrapper.run_and_clear_commit_hooks = run_all_wrapped
+    BaseDatabaseWrapper.on_commit = on_commit_wrapped
+
+
+_wrap_hooks()
 
 
 def _run_hooks(database: Any, run_all: Callable[[], None]) -> None:
@@ -129,6 +184,7 @@ def _send(submit: Submit, commit: _Commit) -> None:
 
 
 def _log_loss(submit: Submit, error: BaseException, *, was_tried: bool) -> None:
+    submit.is_dropped = True
     is_unknown = was_tried and (not isinstance(error, QuorateError) or error.code == "outcomeUnknown")
     # The arguments may be confidential, so only a handler that asks for the result gets them.
     logger.error(

@@ -539,9 +539,11 @@ async function serve(
   const handlers = await loadHandlerFiles(files, flags);
   // This must come after the handlers have loaded, because they may set `process.title`.
   if (findOwnInstance() !== null) claimDescendants();
-  const { stderrLogger } = await import('../../shared/logger.js');
-  const logger = stderrLogger(flags.logLevel, { node });
+  const { stderrLogger, withCurrentFields } = await import('../../shared/logger.js');
+  let getNode = (): string => node;
+  const logger = withCurrentFields(stderrLogger(flags.logLevel), () => ({ node: getNode() }));
   const worker = new Worker({ ...options, ...handlers, logger });
+  getNode = () => worker.nodeId;
   if (worker.execUser !== null && flags.tokenFile !== undefined)
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const isolation = await worker.isolation.catch(async (error: Error) => {

@@ -6,7 +6,7 @@ import { QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import { systemClock } from '../../shared/clock.js';
 import { decodeToJson } from '../../shared/payload.js';
-import { currentContext, type Tunnel } from '../../terminal/contexts.js';
+import { currentContext, readContexts, type Tunnel } from '../../terminal/contexts.js';
 import { EXIT, ExitError, formatError, toExitCode } from '../../terminal/exit.js';
 import { continueOnOutputError, printResult, printStderr } from '../../terminal/output.js';
 import type { SshTunnel } from '../../terminal/ssh-tunnel.js';
@@ -169,7 +169,7 @@ export const createChangeCommand = <Response>(
       );
     });
 
-export const START_HINT =
+const START_HINT =
   'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours (or the dataDir of startAgent) with --managers';
 
 /** The user is notified after this many milliseconds without a leader. */
@@ -221,8 +221,22 @@ export async function openTunnel(
 }
 
 /** What to tell a user whose command has reached no manager. */
-export const getUnreachableHint = async ({ tunnel }: Target): Promise<string> =>
-  tunnel === undefined ? START_HINT : (await loadTunnel(tunnel)).advice;
+export const getUnreachableHint = async ({ tunnel, managers }: Target): Promise<string> =>
+  tunnel === undefined ? getDirectHint(managers) : (await loadTunnel(tunnel)).advice;
+
+/** Somebody who is logged in to a cluster, or has named other machines, does not want a new cluster. */
+function getDirectHint(managers: readonly string[]): string {
+  const { current } = readContexts();
+  const login = currentContext();
+  const isLogin = login !== null && managers.some((address) => login.managers.includes(address));
+  const isLocal = (address: string): boolean =>
+    !/^https?:/.test(address) ||
+    /^(localhost|127\.[\d.]+|\[::1\])$/.test(new URL(address).hostname);
+  const check = 'Check that the managers are running, and that this machine can reach their ports';
+  if (isLogin)
+    return `You are logged in to the cluster ${current}. ${check}. To use another cluster, run quorate login, or name its managers with --managers`;
+  return managers.every(isLocal) ? START_HINT : check;
+}
 
 /**
  * Returns the managers and the token of a command. Without a token in its flags or environment it
@@ -284,7 +298,7 @@ export async function withClient<T>(
   const getHint = (): string =>
     isDirectory(flags.managers)
       ? `Start the agent of ${flags.managers}, or the program that contains it`
-      : (tunnel?.advice ?? START_HINT);
+      : (tunnel?.advice ?? getDirectHint(managers));
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,

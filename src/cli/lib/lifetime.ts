@@ -87,7 +87,7 @@ export async function runService(
       isStarting = false;
       clearTimeout(interruption);
     });
-    // Output that nobody reads, as with --print-task-output, must not keep the process alive.
+    // Output that nobody reads, such as a handler's console.log, must not keep the process alive.
     if (process.stdout.writableLength > 0) exitSoon(EXIT.ok);
   } catch (error) {
     if (isStarting && interruption !== undefined) return;

@@ -1,4 +1,5 @@
-import { spawn } from 'node:child_process';
+import { type ChildProcessByStdio, spawn } from 'node:child_process';
+import type { Writable } from 'node:stream';
 
 /** Sends the state of the process to systemd, for a unit with Type=notify: sd_notify(3). */
 export interface ServiceManager {
@@ -28,12 +29,14 @@ export function serviceManager(environment = process.env): ServiceManager {
     WATCHDOG_PID: watched = String(process.pid),
   } = environment;
   if (socket === undefined || socket === '') return SILENT;
-  const script = 'while read -r message; do systemd-notify "$message"; done';
+  // The shell gets our stderr as descriptor 3. Node.js would make an inherited descriptor 2 blocking
+  // for this process too, and a log line would then freeze it while the journal is stuck.
+  const script = 'while read -r message; do systemd-notify "$message"; done 2>&3';
   const env = { PATH: environment['PATH'], NOTIFY_SOCKET: socket };
   const shell = spawn('/bin/sh', ['-c', script], {
-    stdio: ['pipe', 'ignore', 'inherit'],
+    stdio: ['pipe', 'ignore', 'ignore', 2],
     env,
-  });
+  }) as ChildProcessByStdio<Writable, null, null>;
   // If the shell cannot be started, systemd ends the service after TimeoutStartSec, and logs that.
   shell.on('error', () => {});
   shell.stdin.on('error', () => {});

@@ -122,5 +122,6 @@ function assignOne(
     queue: task.schedulingClass.queue,
     waitedMs,
   });
+  if (isPrefetched) context.events.push({ type: 'prefetched' });
   return state.epoch;
 }

@@ -10,13 +10,13 @@
  * Reasons and price: docs/decisions/attempts.md#quarantine.
  */
 
-import { mayRunAgain } from '../../model/attempts.js';
+import { countLosses, mayRunAgain } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { changeTask } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
-import { abandonAttempt, countLosses, lastAttempt, wasLostBefore } from './tasks.js';
+import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
 
 /** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;

@@ -248,7 +248,12 @@ function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress 
   const { state, events } = context;
   if (task.status.state === 'assigned') {
     const attempts = withLastAttempt(task, { ...lastAttempt(task), startedAt: state.nowMs });
-    changeTask(context, task, { state: 'running', attempts, prefetch: endPrefetch(task, null) });
+    changeTask(context, task, {
+      state: 'running',
+      attempts,
+      prefetch: endPrefetch(task, null),
+      prefetchCancel: null,
+    });
     events.push({
       type: 'started',
       taskId: task.id,

@@ -54,7 +54,7 @@ import {
 import { removeSecret, revertSecret, setSecrets } from './secrets.js';
 import { changeService, reconcileService, upsertService } from './services.js';
 import { submit } from './submit.js';
-import { cancel, expireLease, timeoutAttempt } from './tasks.js';
+import { cancel, cancelUnlessStarted, expireLease, timeoutAttempt } from './tasks.js';
 import { updateTask } from './update-task.js';
 import { planVersion, setVersion } from './versions.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
@@ -102,7 +102,10 @@ const COMMANDS: {
     grows: true,
   },
   cancel: {
-    apply: (context, { taskId, reason, force }) => cancel(context, taskId, reason, force),
+    apply: (context, { taskId, reason, force, unlessStarted }) =>
+      unlessStarted && hasRule(context.state, 'cancelUnlessStarted')
+        ? cancelUnlessStarted(context, taskId, reason)
+        : cancel(context, taskId, reason, force),
     subject: task,
     permit: checkTask,
   },

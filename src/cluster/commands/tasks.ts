@@ -1,6 +1,8 @@
 import {
   attemptLimit,
+  countLosses,
   getStopCause,
+  hasBegun,
   hasHistory,
   isFree,
   mayRunAgain,
@@ -28,6 +30,7 @@ import {
   type TaskStatus,
 } from '../../model/model.js';
 import { deleteFrom } from '../../model/multimap.js';
+import { HANDED_BACK } from '../../model/prefetch.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
@@ -202,6 +205,20 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     requestStop(context, task, { cancelRequested: true, attempts });
   }
   return { code: 'ok', revision: index };
+}
+
+/**
+ * Cancels a task only if its attempt has not started. Only the worker knows whether a prefetched
+ * task has started, so such a task is marked, and `endAttempt` cancels it if it comes back.
+ */
+export function cancelUnlessStarted(context: ApplyContext, id: TaskId, reason: string): Outcome {
+  const task = context.state.tasks.get(id);
+  if (task === undefined || task.status.state === 'pending') return cancel(context, id, reason);
+  if (task.status.prefetch !== 'waiting')
+    return { code: 'stale', reason: `task ${id} has started` };
+  if (task.status.prefetchCancel === null)
+    changeTask(context, task, { prefetchCancel: reason || 'cancelled before it was started' });
+  return { code: 'ok', revision: context.index };
 }
 
 /**
@@ -385,12 +402,13 @@ export function endAttempt(
   const { state } = context;
   const result = reported ?? task.status.result;
   const open = lastAttempt(task);
-  const { undoReason, cancelRequested, deadlineMissed } = task.status;
+  const { undoReason, cancelRequested, deadlineMissed, prefetchCancel } = task.status;
   // If the handler was undoing its work although nobody cancelled the task, the cause was a missed
   // deadline.
   const endsLate =
     undoReason !== null && !cancelRequested && (outcome === 'cancelled' || outcome === 'succeeded');
   const isExcused = outcome === 'lost' && task.status.prefetch === 'waiting';
+  if (outcome === 'released' && reason === HANDED_BACK) context.events.push({ type: 'handedBack' });
   const cause = isExcused
     ? `${reason}. The task was prefetched, so this loss does not count`
     : reason;
@@ -406,6 +424,7 @@ export function endAttempt(
   changeTask(context, task, {
     attempts: withLastAttempt(task, attempt),
     prefetch: endPrefetch(task, outcome),
+    prefetchCancel: null,
     evicted: false,
     stuckAt: 0,
     result: null,
@@ -430,6 +449,8 @@ export function endAttempt(
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (getStopCause(task) === 'cancelled' || outcome === 'skipped')
     finishTask(context, task, 'cancelled', result, why);
+  else if (prefetchCancel !== null && !hasBegun(attempt))
+    finishTask(context, task, 'cancelled', null, prefetchCancel);
   else if (outcome === 'cancelled' && task.status.history?.isCancelled && !endsLate)
     finishTask(context, task, 'cancelled', result && { ...result, error: why }, why);
   else if (deadlineMissed || endsLate)
@@ -472,15 +493,6 @@ function keepLog(
 
 /** A full state may still grow a little. Logs get a small part of that room, and steps the rest. */
 const LOG_OVERDRAFT = 0.01;
-
-/**
- * Returns how many lost attempts count towards `maxLostAttempts`. The count starts again whenever
- * the handler finishes a new step. A prefetched attempt that was lost while it may still have been
- * waiting for a slot never counts. Only the first attempt of a task can be prefetched.
- */
-export const countLosses = ({ status }: TaskEntry): number =>
-  status.lostAttempts -
-  Math.max(status.history?.lostBefore ?? 0, status.prefetch === 'lost' ? 1 : 0);
 
 /** Whether another attempt may follow. Losses and failures have separate budgets. */
 const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>

@@ -2,7 +2,7 @@
  * Which tasks may wait on a node for a slot. The leader's plan and `assign` both use these checks
  * (docs/reference/placement-rules.md#prefetching).
  */
-import { mayRunAgain } from '../../model/attempts.js';
+import { countLosses, mayRunAgain } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import { NO_DEVICES, type Task, type TaskSpec } from '../../model/model.js';
 import { MAX_PREFETCHED_TASKS, PREFETCH_FEATURE } from '../../model/prefetch.js';
@@ -49,6 +49,10 @@ export function isPrefetchable(
     !isBoundByLineage(state, task, nowMs)
   );
 }
+
+/** False for a job that would fail for good if its worker crashed now. */
+export const survivesLoss = (task: Pick<Task, 'options' | 'status'>): boolean =>
+  !isJob(task.options) || (mayRunAgain(task) && countLosses(task) < task.options.maxLostAttempts);
 
 function isLimited({ queues }: ClusterState, task: TaskSpec): boolean {
   const settings = getQueueSettings(queues, queueOf(task));
@@ -111,10 +115,11 @@ export const canPrefetchOn = (node: NodeEntry, task: Requirements, load: NodeLoa
   findOutlier(node, task) === undefined &&
   lacksOnlySlots(node, task, load);
 
-/** Whether a prefetched task must not start any more, because of a drain, pause, hold or new limit. */
+/** Whether a prefetched task must not start any more, because of a cancel, drain, pause, hold or new limit. */
 export const mustBeHandedBack = (state: ClusterState, task: TaskEntry, node: NodeEntry): boolean =>
   task.status.prefetch === 'waiting' &&
   (node.state !== 'ready' ||
+    task.status.prefetchCancel !== null ||
     findQueueBlocker(state, task.schedulingClass.queueEntry, state.nowMs) !== null ||
     (task.lane?.group.heldUntil ?? 0) > state.nowMs ||
     isLimited(state, task));

@@ -17,6 +17,9 @@
  *   claim has a lower priority.
  * - A service that is being removed comes last once it has stopped serving. That hands its route
  *   over to the next service.
+ * - From cluster version 5 on, a host with the path prefix `/` is the same match as the host alone.
+ *   Before that, Traefik preferred the longer rule. So a service that had the prefix before the
+ *   upgrade comes first for as long as it keeps the prefix, and no site changes hands.
  *
  * Reasons: docs/decisions/services.md#routes.
  */
@@ -26,8 +29,11 @@ import {
   listRouters,
   type RouteClaim,
   type ServiceRoute,
+  toggleRootPrefix,
+  withoutRootPrefix,
 } from '../../model/route.js';
 import { getVersion, type Service } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import type { ClusterState } from '../state/state.js';
 import { observeAll, selectListed } from './services.js';
 
@@ -77,9 +83,12 @@ export function withRouteClaims(state: ClusterState, service: Service): Service 
   );
   const before = services.byId.get(id);
   const claims = before && getClaims(before);
-  const routeClaims = [...new Set(parts)].map(
-    (part) => claims?.get(part) ?? { part, at, revision },
-  );
+  const toClaim = (part: string): RouteClaim => {
+    if (!hasRule(state, 'rootPrefixIsNoPrefix')) return { part, at, revision };
+    const age = claims?.get(toggleRootPrefix(part)) ?? { at, revision };
+    return { part, at: age.at, revision: age.revision, ignoresRootPrefix: true };
+  };
+  const routeClaims = [...new Set(parts)].map((part) => claims?.get(part) ?? toClaim(part));
   return { ...service, routeClaims };
 }
 
@@ -117,6 +126,8 @@ export interface Share {
   readonly entryPoints: Set<string>;
   /** By how much its priority must be lowered, so that older routers win. */
   demotion: number;
+  /** The priority from which `demotion` is subtracted. It is the same for all rivals. */
+  readonly ruleLength: number;
   /** An older service that gets some or all of these requests, or null. */
   rival: Contender | null;
   /** Whether that is certain. Otherwise it is so with the proxy that we ship, but not with all. */
@@ -129,35 +140,53 @@ interface Holder {
 }
 
 type Age = Omit<RouteClaim, 'part'>;
-const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0 };
+const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0, ignoresRootPrefix: true };
 const compareAges = (a: Age, b: Age): number => a.at - b.at || a.revision - b.revision;
 
 /**
  * Returns the share of each service in each of its matches, by id and then by match. A route with an
  * invalid text gets nothing. PERF: O(n log n) in the number of matches and entry points.
  */
-export function shareRoutes(contenders: readonly Contender[]): Map<string, Map<string, Share>> {
+export function shareRoutes(
+  state: ClusterState,
+  contenders: readonly Contender[],
+): Map<string, Map<string, Share>> {
+  const ignoresRootPrefix = hasRule(state, 'rootPrefixIsNoPrefix');
   const shares = new Map<string, Map<string, Share>>();
   const valid = contenders.filter(({ route }) => findInvalidText(route) === null);
   const requests = valid.flatMap((contender) => {
     const claims = contender.stored && getClaims(contender.stored);
-    const getAge = (part: string): Age => claims?.get(part) ?? NOT_CLAIMED;
+    const getAge = (part: string): Age => {
+      // A file that is about to add or remove the prefix `/` keeps the age of its claim.
+      const twin = ignoresRootPrefix ? claims?.get(toggleRootPrefix(part)) : undefined;
+      return claims?.get(part) ?? { ...(twin ?? NOT_CLAIMED), ignoresRootPrefix: true };
+    };
     const own = new Map<string, Share>();
     shares.set(contender.id, own);
     return listMatches(contender.route).flatMap((match) => {
-      const share: Share = { entryPoints: new Set(), demotion: 0, rival: null, isCertain: false };
+      const common = ignoresRootPrefix ? withoutRootPrefix(match) : match;
+      const share: Share = {
+        entryPoints: new Set(),
+        demotion: 0,
+        ruleLength: common.length,
+        rival: null,
+        isCertain: false,
+      };
       own.set(match, share);
       return listEntryPoints(contender.route).map((entryPoint) => {
         const [a, b] = [getAge(match), getAge(toPart(entryPoint))];
-        return { contender, share, match, entryPoint, age: compareAges(a, b) > 0 ? a : b };
+        const hadLongerRule = common !== match && !a.ignoresRootPrefix && !b.ignoresRootPrefix;
+        const age = compareAges(a, b) > 0 ? a : b;
+        return { contender, share, match: common, entryPoint, age, hadLongerRule };
       });
     });
   });
   requests.sort(
-    ({ contender: a, age: ageA }, { contender: b, age: ageB }) =>
-      Number(a.hasLeft ?? false) - Number(b.hasLeft ?? false) ||
-      compareAges(ageA, ageB) ||
-      Number(a.id > b.id) - Number(a.id < b.id),
+    (a, b) =>
+      Number(a.contender.hasLeft ?? false) - Number(b.contender.hasLeft ?? false) ||
+      Number(b.hadLongerRule) - Number(a.hadLongerRule) ||
+      compareAges(a.age, b.age) ||
+      Number(a.contender.id > b.contender.id) - Number(a.contender.id < b.contender.id),
   );
   const holdersByMatch = new Map<string, Map<string, Holder[]>>();
   for (const { contender, share, match, entryPoint } of requests) {
@@ -171,7 +200,9 @@ export function shareRoutes(contenders: readonly Contender[]): Map<string, Map<s
 /** `holders` has the older services with this match, by entry point. Updates them and the share. */
 function takeEntryPoint(holders: Map<string, Holder[]>, entryPoint: string, holder: Holder): void {
   const { contender, share } = holder;
-  const on = (name: string): Holder[] => holders.get(name) ?? [];
+  // One rule can name a host twice, with and without the prefix `/`.
+  const isOther = (each: Holder): boolean => each.contender !== contender;
+  const on = (name: string): Holder[] => holders.get(name)?.filter(isOther) ?? [];
   const equal = on(entryPoint).find((each) => !each.contender.route.tls === !contender.route.tls);
   if (equal !== undefined) {
     share.rival = equal.contender;
@@ -183,7 +214,7 @@ function takeEntryPoint(holders: Map<string, Holder[]>, entryPoint: string, hold
     ? [...holders.values()].flat()
     : [...on(entryPoint), ...on(DEFAULT_ENTRY_POINTS)];
   for (const each of older)
-    if (each.share !== share) share.demotion = Math.max(share.demotion, each.share.demotion + 1);
+    if (isOther(each)) share.demotion = Math.max(share.demotion, each.share.demotion + 1);
   if (isDefault || entryPoint === SHIPPED_ENTRY_POINT)
     share.rival ??= [...on(DEFAULT_ENTRY_POINTS), ...on(SHIPPED_ENTRY_POINT)][0]?.contender ?? null;
   share.entryPoints.add(entryPoint);
@@ -197,7 +228,7 @@ export function toTraefikRouters(
 ): [name: string, router: object][] {
   const { middlewares, tls } = route;
   return listRouters(route).flatMap(({ suffix, rule, matches }) => {
-    const toRouter = (text: string, { entryPoints, demotion }: Share) => ({
+    const toRouter = (text: string, { entryPoints, demotion, ruleLength }: Share) => ({
       ...(route.entryPoints && {
         entryPoints: route.entryPoints.filter((each) => entryPoints.has(each)),
       }),
@@ -205,7 +236,7 @@ export function toTraefikRouters(
       ...(tls && { tls }),
       rule: text,
       // By default, the priority is the length of the rule.
-      ...(demotion > 0 && { priority: Math.max(1, text.length - demotion) }),
+      ...(demotion > 0 && { priority: Math.max(1, ruleLength - demotion) }),
       service: id,
     });
     const own = matches.map((match) => shares.get(match) as Share);

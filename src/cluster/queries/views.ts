@@ -115,6 +115,7 @@ const {
   suspension: _suspension,
   preemption: _preemption,
   prefetch: _prefetch,
+  prefetchCancel: _prefetchCancel,
   ...VIEW_FIELDS
 } = NEW_STATUS;
 

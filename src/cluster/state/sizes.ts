@@ -254,7 +254,7 @@ export function statusBytes(status: TaskStatus): number {
   if (status === NEW_STATUS) return 0;
   const { attempts, rejections, progress, revocation, replacedBy, result, stuckAt } = status;
   let bytes = STATUS_BYTES + rejections.length * ENTRY_BYTES + valueBytes(replacedBy);
-  bytes += valueBytes(status.undoReason);
+  bytes += valueBytes(status.undoReason) + valueBytes(status.prefetchCancel);
   for (const { nodeId, reason, errors } of attempts)
     bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
   if (progress !== null)

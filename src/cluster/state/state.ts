@@ -175,6 +175,8 @@ export type ClusterEvent =
       readonly queue: string;
       readonly waitedMs: number;
     }
+  /** A task was assigned to wait on its node for a slot, or its worker has handed it back. */
+  | { readonly type: 'prefetched' | 'handedBack' }
   | {
       readonly type: 'stop';
       readonly nodeId: NodeId;

@@ -1,5 +1,6 @@
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
 import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
+import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
@@ -10,6 +11,7 @@ import type { Replica } from '../replica/replica.js';
 import { listPauses } from '../summaries/pauses.js';
 
 const MAX_NAMED_QUEUES = 3;
+const MAX_SAMPLED_GROUPS = 100;
 
 const warn = (code: AlertCode, text: string, queue: string | null = null): Alert =>
   createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
@@ -107,13 +109,37 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
   return ` Group ${JSON.stringify(group.name)} ${who}. See the blocking tasks with: quorate queues ${name} --groups`;
 }
 
+/**
+ * A sentence if most of the tasks that hold up an ordered queue have failed before. The order is then
+ * not the cause of the delay. Those failures can be too few or too far apart for `queueFailing`.
+ */
+function describeFailingBlockers({ state }: Replica, { name, bottleneck }: QueueView): string {
+  const queue = state.queues.byName.get(name);
+  if (queue === undefined || bottleneck?.code !== 'ordered') return '';
+  let [sampled, failing] = [0, 0];
+  for (const { first } of queue.heldGroups) {
+    if (first === null) continue;
+    // While a retry is running, the failure is the attempt before the open one.
+    const ended = first.status.attempts.findLast(({ outcome }) => outcome !== null);
+    const hasFailed =
+      ended !== undefined && ended.assignedAt >= first.status.retriedAt && isFailure(ended.outcome);
+    if (hasFailed || queue.retrying.has(first)) failing++;
+    if (++sampled >= MAX_SAMPLED_GROUPS) break;
+  }
+  if (2 * failing <= sampled) return '';
+  const [one, many] = ['The task that blocks the others is', 'The tasks that block the others are'];
+  const who =
+    failing < sampled ? 'Most of the tasks that block the others are' : sampled === 1 ? one : many;
+  return ` ${who} failing. See the errors with: quorate failures --queue ${name}.`;
+}
+
 function describeLate(replica: Replica, queue: QueueView): Alert {
   const { name, backlog, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = count(backlog, 'task has been waiting', 'tasks are waiting, the oldest');
   return warn(
     'queueLate',
-    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeHeldGroup(replica, queue)}`,
+    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}`,
     name,
   );
 }

@@ -31,6 +31,8 @@ export class LeaderCounts {
   );
   readonly workflows = { succeeded: 0, failed: 0, cancelled: 0 };
   nodesLost = 0;
+  prefetched = 0;
+  handedBack = 0;
   readonly skippedRuns = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<
     SkipReason,
     number

@@ -198,6 +198,10 @@ export class Leadership implements ControllerContext {
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
         if (isJob(event)) this.host.counts.assigned(event.waitedMs);
         return;
+      case 'prefetched':
+      case 'handedBack':
+        this.host.counts[event.type]++;
+        return;
       case 'appended':
         this.watches.appended(event.nodeId, event.taskId);
         return;

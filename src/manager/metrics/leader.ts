@@ -26,6 +26,16 @@ export function addLeaderMetrics(
       );
     },
   );
+  counter(
+    'tasks_prefetched_total',
+    'Tasks that were sent to a worker before it had a free slot, while this manager was the leader',
+    () => leaderCounts.prefetched,
+  );
+  counter(
+    'tasks_handed_back_total',
+    'Prefetched tasks that their workers returned without starting them, while this manager was the leader',
+    () => leaderCounts.handedBack,
+  );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);
   counter(

@@ -292,6 +292,8 @@ function stateSummary(task: Task, nowMs: number): string {
     case 'pending':
       return 'The task is pending.';
     case 'assigned':
+      if (task.status.prefetchCancel !== null && cause === null)
+        return `The task was cancelled while it was prefetched on node ${task.status.nodeId}. It will end as cancelled when the worker hands it back or is lost. If it has started already, it runs to its end.`;
       if (task.status.prefetch === 'waiting' && cause === null)
         return `The task is prefetched on node ${task.status.nodeId}, and its start has not been reported yet (${tries}). If it gets no slot there within 100 ms, the worker hands it back.`;
       return `Assigned to node ${task.status.nodeId} (${tries}, epoch ${task.status.epoch}); the worker has not reported a start yet${stopNote}.`;

@@ -62,7 +62,7 @@ interface BatchEffect {
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
   /** The tasks that it assigns. */
-  readonly tasks: TaskId[];
+  readonly assigned: { readonly node: NodeEntry; readonly task: WaitingTask }[];
   /** The epochs of the attempts whose success it reports first. */
   readonly succeeded: Epoch[];
   /** The tasks with dependents or a workflow that it ends. */
@@ -106,6 +106,11 @@ export class InFlight {
     return this.#effects.some(({ number }) => number === batch);
   }
 
+  /** The tasks that the batches assign, with their nodes. */
+  *listAssigned(): Iterable<BatchEffect['assigned'][number]> {
+    for (const { assigned } of this.#effects) yield* assigned;
+  }
+
   *assignedTo(node: NodeEntry): Iterable<Requirements> {
     for (const { uses } of this.#effects)
       for (const use of uses) if (use.node === node && use.sign === 1) yield use.requirements;
@@ -144,7 +149,7 @@ export class InFlight {
       status: 'unread',
       commands,
       queues: new QueueChanges(nowMs),
-      tasks: [],
+      assigned: [],
       succeeded: [],
       ending: NO_IDS,
       keys: new Set(),
@@ -168,8 +173,8 @@ export class InFlight {
   /** Adds assignments to the last batch. */
   complete(state: ClusterState, pairs: Pairs): void {
     const effect = this.#effects.at(-1) as BatchEffect;
-    let arrivals: Map<TaskId, TaskSpec> | undefined;
-    const findArrival = (id: TaskId): TaskSpec | undefined => {
+    let arrivals: Map<TaskId, WaitingTask> | undefined;
+    const findArrival = (id: TaskId): WaitingTask | undefined => {
       arrivals ??= new Map(this.arrivals().map((task) => [task.id, task]));
       return arrivals.get(id);
     };
@@ -178,7 +183,7 @@ export class InFlight {
       const node = state.nodes.get(nodeId);
       if (requirements === undefined || node === undefined) continue;
       this.#tasks.add(taskId);
-      effect.tasks.push(taskId);
+      effect.assigned.push({ node, task: requirements });
       effect.queues.start(requirements);
       this.#use(node, requirements, 1);
       effect.uses.push({ node, requirements, sign: 1 });
@@ -189,8 +194,8 @@ export class InFlight {
   remove(commands: readonly Command[]): void {
     const index = this.#effects.findIndex((effect) => effect.commands === commands);
     if (index < 0) return;
-    const { tasks, succeeded, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
-    for (const id of tasks) this.#tasks.delete(id);
+    const { assigned, succeeded, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
+    for (const { task } of assigned) this.#tasks.delete(task.id);
     for (const epoch of succeeded) this.#succeeded.delete(epoch);
     for (const { node, requirements, sign } of uses)
       this.#use(node, requirements, sign === 1 ? -1 : 1);

@@ -62,6 +62,8 @@ export interface Scope {
   groups: readonly NodeGroup[];
   /** Single nodes, each as a tree of its own. */
   pinned: readonly NodeBranch[];
+  /** The known results of `shareNode` for this scope and others. */
+  shares: WeakMap<Scope, boolean> | null;
 }
 
 /** What a search asks of a node. */
@@ -181,6 +183,7 @@ export class NodeIndex {
       version: -1,
       groups: [],
       pinned: [],
+      shares: null,
     };
     this.#scopes.set(key, this.#latest);
     return this.#latest;
@@ -257,6 +260,28 @@ export class NodeIndex {
     return this.findFeasible({ scope, requirements, since: 0, accepts: null }, 1).length > 0;
   }
 
+  /**
+   * Whether some node may suit the tasks of both scopes, whatever its size and load. PERF: O(1),
+   * except for the first call after a node has joined, left or changed.
+   */
+  shareNode(a: Scope, b: Scope): boolean {
+    // Resolving one scope can split the groups, which outdates the other scope.
+    for (const scope of [a, b, a]) this.#resolve(scope);
+    a.shares ??= new WeakMap();
+    let isShared = a.shares.get(b);
+    if (isShared === undefined) {
+      const groups = new Set(a.groups);
+      isShared =
+        b.groups.some((group) => groups.has(group)) ||
+        [...a.pinned, ...b.pinned].some(
+          ({ item: { node } }) =>
+            isSuitable(node, a.requirements) && isSuitable(node, b.requirements),
+        );
+      a.shares.set(b, isShared);
+    }
+    return isShared;
+  }
+
   #findUnstranded(root: NodeBranch | null, query: NodeQuery): IndexedNode | null {
     const strands = (node: NodeEntry): boolean =>
       this.packing.strands(this.#nodes.get(node) as IndexedNode, query.requirements);
@@ -316,6 +341,7 @@ export class NodeIndex {
     scope.version = this.version;
     scope.groups = [];
     scope.pinned = [];
+    scope.shares = null;
     if (selector !== null && selector.size <= MAX_PINNED_NODES) {
       scope.pinned = findNodes(labels, selector)
         .flatMap((node) => this.#nodes.get(node) ?? [])

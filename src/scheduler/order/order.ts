@@ -139,7 +139,7 @@ export class TaskOrder {
   readonly #state: ClusterState;
   readonly #inFlight: InFlight;
   readonly #changes: readonly QueueChanges[];
-  readonly #nowMs: ClusterTime;
+  readonly nowMs: ClusterTime;
   readonly #queues = new Map<string, PassQueue>();
   readonly #ready = new Heap<PassQueue>(queueFirst, setHeapIndex);
   /** The added classes, and whether each was skipped. */
@@ -160,7 +160,7 @@ export class TaskOrder {
     this.#state = state;
     this.#inFlight = inFlight;
     this.#changes = inFlight.queueChanges();
-    this.#nowMs = nowMs;
+    this.nowMs = nowMs;
     this.#freed = this.#findFreed();
     const starts = this.#changes.reduce((sum, each) => sum + each.starts, 0);
     this.#turn = state.queues.turn + TURN_INCREMENT * starts;
@@ -364,12 +364,12 @@ export class TaskOrder {
     const entry = findQueue(queues, name);
     const settings = entry?.settings ?? QUEUE_SETTINGS;
     const change = sumChanges(this.#changes, name, null);
-    const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.#nowMs;
+    const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.nowMs;
     queue = {
       priority: 0,
       turn: this.#getTurn(change) ?? (entry?.classes.size ? entry.turn : newcomerTurn(queues)),
       queuedSeq: 0,
-      allowed: isHeld ? 0 : countAllowed(settings, entry, change, this.#nowMs),
+      allowed: isHeld ? 0 : countAllowed(settings, entry, change, this.nowMs),
       heapIndex: -1,
       name,
       entry,
@@ -395,7 +395,7 @@ export class TaskOrder {
     for (const { endedGroups } of this.#changes) for (const group of endedGroups) addClosed(group);
     let remaining = MAX_EARLY_GROUPS;
     for (const group of throttledGroups.sorted()) {
-      if (group.wakeAt > this.#nowMs || remaining-- === 0) break;
+      if (group.wakeAt > this.nowMs || remaining-- === 0) break;
       addClosed(group);
     }
     return groupBy(lanes, (lane) => lane.schedulingClass);
@@ -409,12 +409,12 @@ export class TaskOrder {
     const change = sumChanges(this.#changes, queue.name, name);
     const member = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
     const limits = queue.settings.ordered ? { ...own, concurrency: 1 } : own;
-    const isHeld = (entry?.heldUntil ?? 0) > this.#nowMs;
+    const isHeld = (entry?.heldUntil ?? 0) > this.nowMs;
     group = {
       priority: 0,
       turn: (queue.turns.get(name) ?? member)?.turn ?? 0,
       queuedSeq: 0,
-      allowed: isHeld ? 0 : countAllowed(limits, entry, change, this.#nowMs),
+      allowed: isHeld ? 0 : countAllowed(limits, entry, change, this.nowMs),
       heapIndex: -1,
       streams: new Heap(streamFirst),
       succeeded: change.succeeded,

@@ -26,7 +26,13 @@ import { InstanceAttempt } from '../services/instance.js';
 import type { ReplacementWait } from '../services/replacements.js';
 import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
 import type { WorkerEmitter } from './events.js';
-import { executorFailure, type LaunchOptions, launch, openHistory } from './launch.js';
+import {
+  executorFailure,
+  type LaunchOptions,
+  launch,
+  openHistory,
+  StartingAttempt,
+} from './launch.js';
 import { Lease } from './leases.js';
 import type { TaskLogs } from './logs.js';
 import { PrefetchedAttempts } from './prefetched.js';
@@ -583,7 +589,12 @@ export class Attempts {
     // Report `running` before the attempt starts. Otherwise this report could overwrite progress
     // that a handler reports straight away.
     this.#outbox.running(taskId, epoch, null);
+    // A handler runs up to its first `await` inside `launch`, and may close its own worker there.
+    // The attempt must already count as started, or it would be released while its code runs on.
+    const starting = new StartingAttempt();
+    attempt.run = starting;
     attempt.run = launch(attempt, ranMs, this.#options);
+    starting.handOver(attempt.run);
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0) this.#startTimeout(attempt, timeout - ranMs);
     void attempt.run.done.then(

@@ -66,6 +66,21 @@ export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions):
   }
 }
 
+/** Stands in for a running attempt until `launch` has returned, and keeps the requests to stop. */
+export class StartingAttempt implements RunningAttempt {
+  static readonly #never = new Promise<never>(() => {});
+  readonly done = StartingAttempt.#never;
+  readonly #stops: Parameters<RunningAttempt['stop']>[] = [];
+
+  stop(...request: Parameters<RunningAttempt['stop']>): void {
+    this.#stops.push(request);
+  }
+
+  handOver(run: RunningAttempt): void {
+    for (const request of this.#stops) run.stop(...request);
+  }
+}
+
 export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHistory {
   attempt.history ??= new RemoteHistory(attempt.assignment, options);
   return attempt.history;

@@ -4,7 +4,7 @@
  * A collector can be slow or gone. Its lines then wait in memory up to a limit, and further lines
  * are dropped and counted. A task never waits for the collector, and its own log loses nothing.
  */
-import type { Writable } from 'node:stream';
+import { Writable } from 'node:stream';
 import { StringDecoder } from 'node:string_decoder';
 import type { WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -13,6 +13,7 @@ import type { Logger } from '../../shared/logger.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import type { OutputCopy } from '../executors/output.js';
 import { getOwner } from './attempt.js';
+import { StdoutRelay } from './stdout-relay.js';
 
 /** How much may wait for the reader of stdout. */
 const MAX_WAITING_BYTES = 8 << 20;
@@ -24,7 +25,7 @@ const MAX_LINE_CHARS = 16 << 10;
 export class OutputPrinter {
   /** The number of lines that were dropped since the worker started. */
   droppedLines = 0;
-  readonly #stdout: Writable;
+  readonly #stdout: Writable | StdoutRelay;
   readonly #getNodeId: () => string;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -33,13 +34,19 @@ export class OutputPrinter {
   /** The value of `droppedLines` when stdout fell behind, or null while it keeps up. */
   #droppedBefore: number | null = null;
 
-  constructor(stdout: Writable, getNodeId: () => string, clock: Clock, logger: Logger) {
+  constructor(
+    stdout: Writable | StdoutRelay,
+    getNodeId: () => string,
+    clock: Clock,
+    logger: Logger,
+  ) {
     this.#stdout = stdout;
     this.#getNodeId = getNodeId;
     this.#clock = clock;
     this.#logger = logger;
     // Without a listener, a closed pipe would end the process. Each write handles its own error.
-    if (!stdout.listeners('error').includes(ignore)) stdout.on('error', ignore);
+    if (stdout instanceof Writable && !stdout.listeners('error').includes(ignore))
+      stdout.on('error', ignore);
   }
 
   /** The first `printedBytes` of the output were printed by an earlier process of this worker. */
@@ -87,15 +94,16 @@ export class OutputPrinter {
     const [batch, lines, dropped] = [this.#batch, this.#batchLines, this.droppedLines];
     this.#batch = '';
     this.#batchLines = 0;
-    // Node.js blocks on a full terminal, and on a pipe that a child process has inherited, because
-    // starting the child makes the shared pipe blocking. There is no public way to undo that.
-    (this.#stdout as { _handle?: { setBlocking?(is: boolean): void } })._handle?.setBlocking?.(
-      false,
-    );
     this.#stdout.write(Buffer.from(batch), (error) => {
       if (error) this.#drop(lines, error.message);
       else if (dropped === this.droppedLines) this.#reportRecovery();
     });
+  }
+
+  /** Waits briefly for the reader of stdout to take the last lines. */
+  async close(): Promise<void> {
+    this.flush();
+    if (this.#stdout instanceof StdoutRelay) await this.#stdout.close();
   }
 
   #drop(lines: number, reason: string): void {

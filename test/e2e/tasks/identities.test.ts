@@ -63,6 +63,9 @@ t.test(
       session,
       'the first worker was left alone',
     );
+    await waitFor('a log line under the new name', () =>
+      elsewhere.said().includes(`"nodeId":"${third}"`),
+    );
     elsewhere.child.kill('SIGKILL');
 
     first.child.kill('SIGKILL');

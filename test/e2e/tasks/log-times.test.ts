@@ -83,10 +83,19 @@ t.test('the times of log lines', async (t) => {
     // A child that inherits stdout makes the pipe blocking.
     writeFileSync(
       module,
-      `import { execFileSync } from 'node:child_process';
-      export default { flood(_, { log }) {
+      `import { execFileSync, spawn } from 'node:child_process';
+      import { once } from 'node:events';
+      export default { async inherit(_, { log }) {
+        const script = 'read go; head -c 3000000 /dev/zero';
+        const child = spawn('sh', ['-c', script], { stdio: ['pipe', 'inherit', 'inherit'] });
+        log('printed while the child runs');
+        await new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
+        child.stdin.end('go\\n');
+        return (await once(child, 'exit'))[0];
+      }, flood(_, { log }) {
         execFileSync('true', { stdio: 'inherit' });
         for (let line = 0; line < 3000; line++) log('x'.repeat(9999));
+        console.log('y'.repeat(1e6));
       } };`,
     );
     const token = readFileSync(local.tokenFile('worker'), 'utf8').trim();
@@ -111,6 +120,7 @@ t.test('the times of log lines', async (t) => {
       stream: 'stderr',
       message: 'hello',
     });
+    t.equal(await client.run('inherit', null), 0, 'a large write of a child that inherits stdout');
     worker.process.stdout?.pause();
     for (const id of ['f1', 'f2']) {
       await client.submit({ id, run: { type: 'handler', name: 'flood' } });

@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { getUnreachableHint } from '../../../src/cli/lib/command.js';
 import {
   currentContext,
   updateContextManagers,
@@ -25,6 +26,10 @@ t.test('a login discovers managers that joined later, but none of another cluste
     current: 'a',
     contexts: { a: { managers: ['https://10.0.0.1:7101'], token } },
   });
+  const hint = (address: string) => getUnreachableHint({ managers: [address], credentials: {} });
+  t.match(await hint('https://10.0.0.1:7101'), /^You are logged in to the cluster a\. Check/);
+  t.match(await hint('https://10.9.9.9:7101'), /^Check that the managers are running/);
+  t.match(await hint('http://127.0.0.1:7101'), /^Start a cluster/);
   const all = ['https://10.0.0.1:7101', 'https://10.0.0.2:7101', 'https://10.0.0.3:7101'];
   updateContextManagers(all);
   t.strictSame(currentContext(), { managers: all, token });

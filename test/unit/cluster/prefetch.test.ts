@@ -186,3 +186,47 @@ t.test('no task is prefetched past one that was planned first, but did not fit',
   });
   t.same([c.stateOf('urgent'), c.stateOf('later')], ['pending', 'pending']);
 });
+
+function withMarkedTask(c = withFullNode()): Cluster {
+  c.submit('task');
+  prefetch(c, 'task');
+  c.one({ type: 'cancel', taskId: taskId('task'), reason: 'emptied', unlessStarted: true }, 'ok');
+  return c;
+}
+
+t.test('a marked task is cancelled if it is handed back or lost', async (t) => {
+  for (const end of [(c: Cluster) => c.report('task', 'released', { error: HANDED_BACK }), start]) {
+    const c = withMarkedTask();
+    t.match(c.task('task').status, { state: 'assigned', cancelRequested: false });
+    end(c);
+    t.match(c.task('task').status, { state: 'cancelled', result: { error: 'emptied' } });
+    const count = (type: string) => c.events.filter((event) => event.type === type).length;
+    t.equal(count('handedBack'), end === start ? 0 : 1);
+  }
+});
+
+t.test('a marked task that has started is like any running task', async (t) => {
+  const ends: [(c: Cluster) => unknown, string][] = [
+    [(c) => c.report('task', 'succeeded'), 'succeeded'],
+    [(c) => c.report('task', 'failed'), 'pending'],
+    [(c) => [c.report('task', 'running'), start(c)], 'pending'],
+  ];
+  for (const [end, state] of ends) {
+    const c = withMarkedTask();
+    end(c);
+    t.match(c.task('task').status, { state, prefetchCancel: null });
+  }
+  const c = withMarkedTask();
+  c.report('task', 'running');
+  c.one({ type: 'cancel', taskId: taskId('task'), reason: '', unlessStarted: true }, 'stale');
+});
+
+t.test(
+  'before cluster version 5, every cancel asks the worker to stop, as for 0.7.0',
+  async (t) => {
+    const c = withFullNode();
+    for (const { state } of [c.leader, c.follower, c.restarted])
+      state.version = { number: 4, release: '0.7.0', next: null };
+    t.match(withMarkedTask(c).task('task').status, { cancelRequested: true, prefetchCancel: null });
+  },
+);

@@ -163,12 +163,96 @@ t.test('a cancelled task does not start, and nothing starts after a hold', async
   t.match(await client.getTask('t5'), { state: 'cancelled' });
 });
 
-t.test('no task is prefetched while a less urgent one is due', async (t) => {
-  for (const options of [{}, { group: 'g' }, { queue: 'videos' }]) {
-    const { client, submitBacklog, countPrefetched } = await open(t);
-    await client.submit('video', null, { queue: 'work', ...options });
-    await submitBacklog({}, { priority: 10 });
-    t.equal(await countPrefetched(), 0, JSON.stringify(options));
+/** Returns how many urgent mails the node `mailer` has prefetched, beside one waiting video. */
+async function prefetchBesideVideo(
+  t: Test,
+  video: object,
+  otherHandlers: string[],
+  isPaused = false,
+) {
+  const cluster = await createTestCluster({ handlerWait: 0 });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const capacity = { slots: 1, memoryMiB: 1000 };
+  const slow = Object.fromEntries(otherHandlers.map((name) => [name, () => cluster.sleep('1h')]));
+  await cluster.startWorker({ nodeId: 'other', handlers: slow, capacity });
+  await client.submit(otherHandlers[0] as string, null);
+  await cluster.advance(1);
+  if (isPaused) await client.queues.pause('video');
+  await client.submit('video', null, video);
+  for (let n = 0; n < 40; n++) await client.submit('mail', null, { priority: 10 });
+  const handlers = { mail: () => cluster.sleep(2) };
+  await cluster.startWorker({ nodeId: 'mailer', handlers, capacity, prefetch: true });
+  await cluster.advance(7);
+  return (await client.nodes.get('mailer')).prefetched ?? 0;
+}
+
+const onNode = (id: string) => ({
+  constraints: [{ label: 'node.id', operator: 'in', values: [id] }],
+});
+
+t.test('no task is prefetched while a less urgent one could take one of its nodes', async (t) => {
+  const videos = [{}, { queue: 'mail' }, { queue: 'mail', group: 'g' }, onNode('other')];
+  for (const video of videos)
+    t.equal(await prefetchBesideVideo(t, video, ['video', 'mail']), 0, JSON.stringify(video));
+});
+
+t.test('less urgent work that cannot take such a node leaves prefetching on', async (t) => {
+  const both = ['video', 'mail'];
+  const cases: Record<string, Parameters<typeof prefetchBesideVideo>> = {
+    'a paused queue': [t, {}, both, true],
+    'no worker has the handler': [t, { queue: 'mail' }, ['mail']],
+    'no node is large enough': [t, { resources: { memoryMiB: 2000 } }, both],
+    'its node cannot run mails': [t, {}, ['video']],
+    'it is pinned to such a node': [t, onNode('other'), ['video']],
+  };
+  for (const [name, values] of Object.entries(cases))
+    t.equal(await prefetchBesideVideo(...values), 16, name);
+});
+
+t.test('prefetching pauses for 100 ms after a task has overtaken the backlog', async (t) => {
+  const { cluster, client, started, countPrefetched } = await open(t);
+  await Promise.all(Array.from({ length: 200 }, () => client.submit('work', { ms: 2 })));
+  await cluster.advance(7);
+  await client.submit('work', { ms: 2 }, { id: 'link', queue: 'other' });
+  while (!started.includes('link')) await cluster.advance(1);
+  await cluster.advance(50);
+  t.equal(await countPrefetched(), 0);
+  await cluster.advance(55);
+  t.equal(await countPrefetched(), 16);
+});
+
+t.test('backlogs in several queues or groups do not pause their own prefetching', async (t) => {
+  for (const field of ['queue', 'group']) {
+    const { cluster, client, countPrefetched } = await open(t);
+    for (const name of ['a', 'b', 'c']) {
+      await Promise.all(
+        Array.from({ length: 60 }, () => client.submit('work', { ms: 2 }, { [field]: name })),
+      );
+      await cluster.advance(1);
+    }
+    for (let n = 0; n < 5; n++) {
+      await cluster.advance(40);
+      t.equal(await countPrefetched(), 16, field);
+    }
+  }
+});
+
+t.test('a cancel of pending tasks includes the prefetched ones that match', async (t) => {
+  const filters = [
+    [{ state: 'pending' }, 4],
+    [{ state: 'backlog' }, 4],
+    [{ state: 'delayed' }, 40],
+    [{ state: 'pending', queue: 'other' }, 40],
+  ] as const;
+  for (const [filter, expected] of filters) {
+    const { cluster, client, started, submitBacklog } = await open(t);
+    await submitBacklog();
+    const { changed } = await client.cancelTasks(filter);
+    await cluster.advance('1s');
+    t.same([started.length, changed], [expected, 40 - expected], JSON.stringify(filter));
+    t.match(await client.getTask('t3'), { state: 'succeeded' });
+    t.match(await client.getTask('t4'), { state: expected === 4 ? 'cancelled' : 'succeeded' });
   }
 });
 

@@ -51,6 +51,12 @@ t.test('a schedule names the misspelt option, and the missing input', async (t) 
       code: 'invalidRequest',
       message: /did you mean timeZone\?/,
     });
+  await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', overlaps: 'skip' }), {
+    message: /did you mean overlap\?/,
+  });
+  await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', timeouts: '1m' }), {
+    message: /did you mean timeout\?/,
+  });
   await t.rejects(schedule('s', 'note', { cron: '0 2 * * *' }), {
     code: 'invalidRequest',
     message: /pass null if there is no input/,

@@ -1,5 +1,7 @@
+import { raiseVersion } from '../../../src/cluster/commands/versions.js';
 import type { ServiceRoute } from '../../../src/model/route.js';
 import { getVersion, type Service } from '../../../src/model/service.js';
+import { VERSIONS } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { NEWEST_VERSION } from '../cluster/helpers.js';
@@ -257,3 +259,50 @@ t.test('a poll writes nothing before cluster version 4', async (t) => {
   await c.elapse(3000);
   t.equal(c.state.settings.hasProxy, undefined);
 });
+
+const VERSION_4 = { number: 4, release: '0.7.0', next: null };
+const SHOP_ROOT = { ...SHOP, pathPrefix: '/' };
+
+t.test('the path prefix / does not take a site from an older service', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  await c.deploy('live', web(SHOP));
+  for (const route of [SHOP_ROOT, { rule: `${RULE} && PathPrefix(\`/\`)` }]) {
+    t.same(listWarnings((await c.apply('copy', web(route))).changes[0]), ['routeConflict']);
+    await c.settle('copy');
+    t.same(await listRouted(c), ['live']);
+  }
+  for (const route of [SHOP_ROOT, SHOP]) {
+    t.same(listWarnings((await c.apply('live', web(route))).changes[0]), []);
+    await c.settle('live');
+    t.same(await listRouted(c), ['live'], 'adding or removing the prefix keeps the age');
+  }
+  await c.deploy('copy', web({ ...SHOP_ROOT, entryPoints: ['websecure'] }));
+  t.match((await getRouters(c))['copy'], { priority: RULE.length - 1 });
+  await c.deploy('fallback', web({ pathPrefix: '/' }));
+  await c.deploy(
+    'twice',
+    web({ rule: 'Host(`a.example`) || Host(`a.example`) && PathPrefix(`/`)' }),
+  );
+  for (const id of ['fallback', 'twice']) t.same(listWarnings(await c.get(id)), [], id);
+});
+
+for (const version of [VERSION_3, VERSION_4])
+  t.test(
+    `a site that the prefix / has won in version ${version.number} keeps its service`,
+    async (t) => {
+      const c = await ServiceCluster.open(['a']);
+      await c.setVersion(version);
+      const on = (...entryPoints: string[]) => ({ entryPoints });
+      await c.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
+      await c.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
+      t.match(await getRouters(c), { older: on('web', 'admin'), serving: on('web') });
+      await c.sim.wait(c.sim.leader.replica.propose([raiseVersion(5, VERSIONS)], 100));
+      const expected = { older: on('admin'), serving: on('web') };
+      t.match(await getRouters(c), expected);
+      t.same(listWarnings(await c.get('older')), ['routeConflict']);
+      await c.deploy('serving', web({ ...SHOP_ROOT, ...on('web', 'admin') }));
+      await c.scale('older', 2);
+      await restartManager(c);
+      t.match(await getRouters(c), expected, 'the prefix wins no further entry point');
+    },
+  );

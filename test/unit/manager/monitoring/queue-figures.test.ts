@@ -382,6 +382,30 @@ t.test('the groups of a queue show who waits, and for which tasks', async (t) =>
   t.match(await list({ group: 'stuck' }), [{ bottleneck: { code: 'ordered', taskId: 'stuck-0' } }]);
 });
 
+t.test('the alert of a late ordered queue says whether its blocking tasks fail', async (t) => {
+  const { sim, call, set, end } = await open(9, 1, { leaseMs: 600_000 });
+  await set('hook', { ordered: true });
+  const groups = ['a', 'b', 'c'];
+  for (const group of groups)
+    for (const at of [0, 1]) {
+      const task = { id: `${group}-${at}`, queue: 'hook', group, backoff: { delay: '1h' } };
+      await sim.wait(sim.submit(sim.leader, task));
+    }
+  await sim.elapse(32_000);
+  const sentences = [];
+  for (const group of groups) {
+    await end(`${group}-0`, 'failed');
+    const { alerts } = await call(sim.leader, 'getAlerts', {});
+    const { text = 'no alert' } = alerts.find(({ code }) => code === 'queueLate') ?? {};
+    sentences.push(/no alert|\w[^.]* failing/.exec(text)?.[0]);
+  }
+  t.same(sentences, [
+    undefined,
+    'Most of the tasks that block the others are failing',
+    'The tasks that block the others are failing',
+  ]);
+});
+
 slow.test('a list of many groups lets other work run, and finds the one at the end', async (t) => {
   const { sim, call } = await open(1, 1, { leaseMs: 600_000 });
   await call(sim.leader, 'pause', { body: { queue: 'hook' } });

@@ -14,8 +14,11 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     const { tasks } = replica.state;
     yield* expandArrays(selection);
     const order = new CancelOrder(replica.state);
+    const isWaiting = (task: Task): boolean =>
+      task.status.prefetch === 'waiting' && selection.includesPrefetched;
     yield* selection.visitMatches(['pending', 'assigned', 'running'], (task) => {
-      if (wasQueued(selection, task) && order.add(task as TaskEntry)) onFound(task);
+      if (wasQueued(selection, task) && order.add(task as TaskEntry))
+        onFound(task, isWaiting(task) ? 'pending' : task.status.state);
     });
     let maxChangedBefore = 0;
     if (isResumed)
@@ -32,6 +35,8 @@ export const planCancel = (reason: string, force: boolean): Planner =>
       decide() {
         const { state } = task.status;
         if (tasks.get(task.id) !== task) return state === 'cancelled' ? 'changed' : 'skipped';
+        if (isWaiting(task))
+          return { type: 'cancel', taskId: task.id, reason, unlessStarted: true };
         if (query.state === 'pending' && state !== 'pending') return 'skipped';
         if (query.isRetrying && !isRetrying(replica.state, task.id)) return 'skipped';
         return { type: 'cancel', taskId: task.id, reason, ...(force && { force }) };

@@ -1,6 +1,6 @@
 import type { Command, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
-import type { Task } from '../../../../model/model.js';
+import type { Task, TaskState } from '../../../../model/model.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Clock } from '../../../../shared/clock.js';
@@ -38,7 +38,7 @@ export interface Plan {
 /** Searches, and calls `onFound` once for each target. `isResumed` means that it was done before. */
 export type Planner = (
   selection: Selection,
-  onFound: (task: Task) => void,
+  onFound: (task: Task, countedAs?: TaskState) => void,
   isResumed: boolean,
 ) => Search<Plan>;
 
@@ -98,8 +98,8 @@ export class BulkChange implements OpenChange {
     this.#from = from;
     this.#changed = from.changed;
     this.#total = from.total;
-    const onFound = ({ options: { kind }, status }: Task): void => {
-      const name = kind === 'job' ? status.state : kind;
+    const onFound = ({ options: { kind }, status }: Task, countedAs = status.state): void => {
+      const name = kind === 'job' ? countedAs : kind;
       this.#found[name] = (this.#found[name] ?? 0) + 1;
       this.size++;
     };
@@ -196,6 +196,8 @@ export class BulkChange implements OpenChange {
   #judge(command: Command, outcome: Outcome | undefined): Verdict {
     if (outcome?.code === 'taskFinished')
       return outcome.state === 'cancelled' ? 'changed' : 'skipped';
+    // The start of a prefetched task was reported between the decision and its commit.
+    if (outcome?.code === 'stale' && command.type === 'cancel') return 'skipped';
     try {
       requireSuccess(outcome, { replica: this.#selection.replica, command, caller: this.#caller });
       return 'changed';

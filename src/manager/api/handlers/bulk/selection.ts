@@ -1,9 +1,17 @@
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { findTask } from '../../../../cluster/queries/views.js';
+import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
+import type { TaskEntry } from '../../../../cluster/state/state.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { FullTask, Task, TaskState } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
+import {
+  isCondition,
+  matchesCondition,
+  matchesPendingFilter,
+} from '../../../../model/task-condition.js';
 import type { ClusterTime } from '../../../../model/time.js';
+import { hasRule } from '../../../../model/versions.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -59,6 +67,20 @@ export class Selection {
     this.#filter = filter;
   }
 
+  /**
+   * Whether prefetched tasks match as if they were pending. Otherwise the tasks that a slow worker
+   * has not handed back yet would survive the emptying of their queue.
+   */
+  get includesPrefetched(): boolean {
+    const { state, nodeId, isRetrying } = this.query;
+    return (
+      state === 'pending' &&
+      nodeId === null &&
+      !isRetrying &&
+      hasRule(this.replica.state, 'cancelUnlessStarted')
+    );
+  }
+
   find(id: TaskId): Task | null {
     return findTask(this.replica.state, id, this.replica.finished);
   }
@@ -74,7 +96,17 @@ export class Selection {
       this.#hasSchedule(read) && waits?.(task) !== false;
     const options = { accepts, fingerprint, visit };
     // One scan finds all unfinished tasks, so that none is missed while it changes its state.
-    if (states.includes('pending'))
+    if (this.includesPrefetched && states.includes('assigned'))
+      yield* this.#scan({
+        ...options,
+        filter: { ...query, state: null },
+        accepts: (task, read) =>
+          task.status.prefetch === 'waiting'
+            ? this.#hasSchedule(read) && this.#wouldWaitAsAsked(task as TaskEntry)
+            : task.status.state === 'pending' && accepts(task, read),
+        onlyUnfinished: true,
+      });
+    else if (states.includes('pending'))
       yield* this.#scan({ ...options, filter: query, onlyUnfinished: true });
     else if (state !== 'unfinished')
       for (const each of query.state === null ? states : [query.state])
@@ -94,6 +126,18 @@ export class Selection {
   visitJobs(state: TaskState, visit: Visit): Search {
     const filter = { ...ANY_TASK, scope: this.query.scope, kind: 'job', state } as const;
     return this.#scan({ filter, visit });
+  }
+
+  /** Whether a prefetched task would have the filter's pending reason once it is handed back. */
+  #wouldWaitAsAsked({ schedulingClass }: TaskEntry): boolean {
+    const { state, pendingReason } = this.#filter;
+    const live = this.replica.state;
+    const reason =
+      findQueueBlocker(live, schedulingClass.queueEntry, live.nowMs)?.reason ?? 'capacity';
+    return (
+      (!isCondition(state) || matchesCondition(state, reason, false)) &&
+      (pendingReason === undefined || matchesPendingFilter(pendingReason, reason))
+    );
   }
 
   #hasSchedule(read: () => FullTask): boolean {

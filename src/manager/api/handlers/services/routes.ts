@@ -71,7 +71,7 @@ function checkGrants({ access }: ClusterState, hosts: readonly string[], caller:
  */
 export function listTraefikRouters(state: ClusterState, scope: Scope) {
   const contenders = listContenders(state).filter(({ queue }) => inScope(scope, queue));
-  const shares = shareRoutes(contenders);
+  const shares = shareRoutes(state, contenders);
   return new Map(
     contenders.map((each) => {
       const own = shares.get(each.id);
@@ -95,7 +95,7 @@ export function listRouteWarnings(state: ClusterState, service: Service, scope: 
   }
   let cached = cachedShares.get(state);
   if (cached?.revision !== state.revision) {
-    cached = { revision: state.revision, shares: shareRoutes(listContenders(state)) };
+    cached = { revision: state.revision, shares: shareRoutes(state, listContenders(state)) };
     cachedShares.set(state, cached);
   }
   return describeConflicts(cached.shares.get(service.id), scope);
@@ -116,6 +116,7 @@ export function withRouteWarnings(
     if (part.type === 'upsertService') wanted.set(part.settings.id, part.settings);
     else if (part.type === 'removeService') wanted.delete(part.id);
   const shares = shareRoutes(
+    replica.state,
     [...wanted.values()].flatMap(({ id, queue, route }) =>
       route === null ? [] : { id, queue, route, stored: byId.get(id) },
     ),

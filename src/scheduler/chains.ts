@@ -1,0 +1,154 @@
+/*
+ * Keeps prefetched tasks out of the way of chains. Suppose that a worker with one slot has a backlog
+ * of mails, and a caller awaits one `run` after another in a second queue. Each of the caller's
+ * tasks goes before the mails, but has to wait for the mails that the node has prefetched. If the
+ * node were filled again after every link of that chain, the waits would add up.
+ *
+ * The leader cannot know whether a task will be followed by another. So it remembers each placed
+ * task that may be a *link*: a task that was placed soon after its submit, or soon after it became
+ * due while other work waits for it. A node that could run a link gets no prefetched task that the
+ * link has overtaken.
+ *
+ * - The tasks of a backlog have waited too long to be links, and tasks that start in the order of
+ *   their arrival overtake nothing. So a backlog does not hold back its own prefetching.
+ * - A link counts for PAUSE_MS. A chain with longer gaps waits for prefetched tasks at each link,
+ *   but then such a wait is shorter than the gap.
+ * - A chain can alternate between handlers on different nodes. While the chain goes on, its earlier
+ *   links therefore count for up to LINK_TTL_MS.
+ *
+ * Reasons: docs/decisions/scheduling.md#prefetching.
+ */
+import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
+import { sameRequirements, waitsSinceMs } from '../cluster/state/queue.js';
+import { findQueue } from '../cluster/state/queues/queue-table.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { TaskId } from '../model/ids.js';
+import { isJob } from '../model/kind.js';
+import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS } from '../model/prefetch.js';
+import { schedulingQueueOf } from '../model/queue.js';
+import type { ClusterTime } from '../model/time.js';
+import { withResources } from './nodes/node-index.js';
+import type { NextTask } from './order/order.js';
+
+const PAUSE_MS = MAX_PREFETCH_WAIT_MS;
+const LINK_TTL_MS = 1000;
+/** If a task has waited for longer than this, prefetched tasks were not the main cause. */
+const MAX_LINK_WAIT_MS = 2 * MAX_PREFETCH_WAIT_MS;
+const MAX_LINKS = 32;
+
+/** The latest link with these requirements, this group and this priority. */
+interface Link {
+  readonly requirements: Requirements;
+  readonly queue: string;
+  readonly group: string;
+  readonly priority: number;
+  dueAt: ClusterTime;
+  placedAt: ClusterTime;
+}
+
+export class Chains {
+  readonly #state: ClusterState;
+  /** The link that was placed last is at the end. */
+  #links: Link[] = [];
+  /** When the latest link was placed that is known to have overtaken a task. */
+  #overtakenAt: ClusterTime = Number.NEGATIVE_INFINITY;
+  #watchedUntil: ClusterTime = Number.NEGATIVE_INFINITY;
+
+  constructor(state: ClusterState) {
+    this.#state = state;
+  }
+
+  /** Called whenever a node could prefetch. PERF: in other clusters, a placement costs nothing here. */
+  watch(nowMs: ClusterTime): void {
+    this.#watchedUntil = nowMs + LINK_TTL_MS;
+    const ttlMs = this.#overtakenAt > nowMs - PAUSE_MS ? LINK_TTL_MS : PAUSE_MS;
+    this.#links = this.#links.filter(({ placedAt }) => placedAt > nowMs - ttlMs);
+  }
+
+  /** Called for each task that a plan places or prefetches. */
+  onPlaced(next: NextTask, nowMs: ClusterTime): void {
+    const { task, requirements } = next;
+    if (nowMs > this.#watchedUntil || !isJob(task.options)) return;
+    const dueAt = this.#getDueAt(next, nowMs);
+    if (dueAt < nowMs - MAX_LINK_WAIT_MS || !this.#mayContinue(next, nowMs)) return;
+    const { group } = task.own;
+    const { priority } = task.options;
+    const index = this.#links.findLastIndex(
+      (link) =>
+        link.group === group &&
+        link.priority === priority &&
+        sameRequirements(link.requirements, requirements),
+    );
+    const known = index < 0 ? undefined : this.#links.splice(index, 1)[0];
+    const link = known ?? {
+      requirements: withResources(requirements, requirements.options.resources),
+      queue: schedulingQueueOf(requirements),
+      group,
+      priority,
+      dueAt,
+      placedAt: nowMs,
+    };
+    link.dueAt = dueAt;
+    link.placedAt = nowMs;
+    if (this.#links.push(link) > MAX_LINKS) this.#links.shift();
+  }
+
+  /** The requirements of the recent links whose successors would go before this waiting task. */
+  listOvertaking(next: NextTask, nowMs: ClusterTime): Requirements[] {
+    if (this.#links.length === 0) return [];
+    const dueAt = this.#getDueAt(next, nowMs);
+    const links = this.#links.filter((link) => this.#overtakes(link, next, dueAt));
+    this.#overtakenAt = Math.max(this.#overtakenAt, links.at(-1)?.placedAt ?? this.#overtakenAt);
+    return links.map(({ requirements }) => requirements);
+  }
+
+  #overtakes(link: Link, { task, requirements }: NextTask, dueAt: ClusterTime): boolean {
+    if (link.priority !== task.options.priority) return link.priority > task.options.priority;
+    const queue = schedulingQueueOf(requirements);
+    const isSameQueue = link.queue === queue;
+    if (isSameQueue && link.group === task.own.group) return dueAt < link.dueAt;
+    // Queues and groups take turns, so the next link goes first unless it has a backlog of its own.
+    const own = this.#countTasks(link.queue, isSameQueue ? link.group : null);
+    if (own.due >= MAX_PREFETCHED_TASKS) return false;
+    if (dueAt < link.dueAt - MAX_PREFETCH_WAIT_MS) return true;
+    // A short backlog can be prefetched as fast as it arrives, so its tasks are never old.
+    const other = this.#countTasks(queue, isSameQueue ? task.own.group : null);
+    return other.due + other.active > 2 * Math.max(1, own.due + own.active);
+  }
+
+  /** The due and the assigned tasks of a queue, or of one of its groups. */
+  #countTasks(name: string, group: string | null): { due: number; active: number } {
+    const queue = findQueue(this.#state.queues, name);
+    if (queue === undefined) return { due: 0, active: 0 };
+    // Tasks without a group have no counters of their own, so those of the queue stand in.
+    if (group === null || (group === '' && queue.groups.size === 0))
+      return { due: queue.due.size, active: queue.active };
+    const entry = queue.groups.get(group);
+    let due = 0;
+    for (const lane of entry?.lanes.values() ?? []) due += lane.due.items.length;
+    return { due, active: entry?.active ?? 0 };
+  }
+
+  /** A task without a class is being submitted or released by a batch in flight. */
+  #getDueAt({ task, schedulingClass }: NextTask, nowMs: ClusterTime): ClusterTime {
+    if (schedulingClass === null) return nowMs;
+    return Math.max(waitsSinceMs(task as TaskEntry), this.#state.graph.getReadyAt(task));
+  }
+
+  /**
+   * Whether a caller, another task or the task's own next step may be waiting for this run. That is
+   * unlikely for a retry, or for the last task of a workflow that was submitted long ago.
+   */
+  #mayContinue({ task }: NextTask, nowMs: ClusterTime): boolean {
+    const { tasks, graph } = this.#state;
+    const submittedAt = tasks.get(task.id)?.submitted.at ?? nowMs;
+    const hasDependents = (id: TaskId | undefined): boolean =>
+      id !== undefined && (graph.targets.get(id)?.edges.size ?? 0) > 0;
+    return (
+      submittedAt >= nowMs - MAX_LINK_WAIT_MS ||
+      task.status.history !== null ||
+      hasDependents(task.id) ||
+      hasDependents(task.own.links?.parent)
+    );
+  }
+}

@@ -74,6 +74,13 @@ fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2, WRITE=1 records the result)
 	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS)) $(if $(WRITE),--keep-going --write)
 
+site/node_modules/.package-lock.json: site/package-lock.json
+	cd site && npm ci --no-audit --no-fund --loglevel=error
+	@touch $@
+
+site: site/node_modules/.package-lock.json ## build the documentation as a site with search, in .out/site
+	cd site && node prepare.js && npx --no-install vitepress build
+
 screenshots: build ## take the screenshots in docs/images from the demo, after it has run for MINUTES=15
 	MINUTES=$(MINUTES) node dist/test/browser/screenshots.js
 

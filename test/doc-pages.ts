@@ -2,13 +2,17 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from './support/package-root.js';
 
-/** The pages of docs/, as paths from the root. Decisions are left out: they also show what was rejected. */
+/**
+ * The pages of docs/ and the skill for coding agents, as paths from the root. The decisions are left
+ * out, because they also show what was rejected.
+ */
 export const DOC_PAGES: readonly string[] = readdirSync(join(packageRoot(), 'docs'), {
   recursive: true,
   encoding: 'utf8',
 })
   .filter((path) => path.endsWith('.md') && !path.startsWith('decisions/'))
   .map((path) => `docs/${path}`)
+  .concat('skills/quorate/SKILL.md')
   .sort();
 
 /** The pages whose code needs frameworks or servers. test/stacks/guides.ts runs it. */

@@ -37,4 +37,12 @@ export const listParts: ListParts = () => [
     command: runTests(['browser/ai-agent.long']),
     tools: ['chromium'],
   },
+  {
+    name: 'site',
+    what: 'The site of the documentation builds, and can be read and searched on a desktop and on a phone.',
+    tier: 'nightly',
+    command: runTests(['browser/site.long']),
+    tools: ['chromium', 'git'],
+    reads: ['pages'],
+  },
 ];

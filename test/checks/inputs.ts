@@ -14,7 +14,7 @@ import type { Part } from './part.js';
 /** These files are written by the checks, or describe how to start them. No verdict depends on them. */
 const NO_INPUT = /^(test\/checks\/(records\/|found-seeds\.json)|findings\/.*\.sh$)/;
 /** The pages, with the results and the workflows that only the checks of the pages read. */
-const PAGE = /\.md$|^(docs|bench\/results|\.github|\.ci)\//;
+const PAGE = /\.md$|^llms\.txt$|^(docs|site|bench\/results|\.github|\.ci)\//;
 /** A declaration counts as a test here. What a part itself declares enters the hash separately. */
 const TEST = /^(test|bench)\/(.*\/)?(.*\.(test|long)|checks)\.ts$/;
 

@@ -82,24 +82,67 @@ function renderExport(
   const type = checker.getDeclaredTypeOfSymbol(symbol);
   const hasFields = type.isObjectType() || type.isIntersectionType();
   const members = hasFields ? checker.getPropertiesOfType(type) : [];
-  if (symbol.flags & SymbolFlags.TypeAlias) {
-    const fields = members
-      .map(({ name, flags }) => `\`${name}${flags & SymbolFlags.Optional ? '?' : ''}\``)
-      .sort();
-    return [
-      ...head,
-      symbol.name in SCHEMAS
-        ? `The schema \`${symbol.name}\` of [openapi.json](../openapi.json).`
-        : toCode(text),
-      ...(fields.length === 0 ? [] : [`Fields: ${fields.join(', ')}.`]),
-    ];
-  }
+  if (symbol.flags & SymbolFlags.TypeAlias)
+    return [...head, ...renderAlias(checker, symbol, text, members)];
   const { members: own } = declaration as Node & { readonly members: readonly Node[] };
   const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
   const items = [...nodes]
     .filter((node) => !/^(#private|private |protected |constructor\(caller)/.test(node.getText()))
     .map((node) => `- ${[toCode(node.getText()), describe(node)].filter(Boolean).join('<br>')}`);
   return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
+}
+
+/** Matches the source of a type that is computed from a table or a schema, which a reader cannot see. */
+const COMPUTED = /\btypeof\b|\b(BodyOf|QueryOf|ResponseOf)</;
+/** The flags NoTruncation and UseSingleQuotesForStringLiteralType of TypeScript. */
+const WHOLE_TYPE = 1 | (1 << 28);
+/** The flag InTypeAlias, without which a type is printed as its own name. */
+const INSIDE_ALIAS = 1 << 23;
+const MAX_FIELD_TYPE_LENGTH = 160;
+
+/** Shows the values of a union of strings, and the fields of an object, instead of how they are computed. */
+function renderAlias(
+  checker: Checker,
+  symbol: TsSymbol,
+  text: string,
+  members: readonly TsSymbol[],
+): string[] {
+  const type = checker.getDeclaredTypeOfSymbol(symbol);
+  const isSchema = symbol.name in SCHEMAS;
+  const source = isSchema
+    ? [`The schema \`${symbol.name}\` of [openapi.json](../openapi.json).`]
+    : COMPUTED.test(text)
+      ? []
+      : [toCode(text)];
+  const choices = type.isUnionType() ? type.getTypes() : [];
+  if (choices.length > 0 && choices.every((each) => each.isStringLiteralType())) {
+    const values = choices.map(
+      (each) => `\`${checker.typeToString(each, undefined, WHOLE_TYPE)}\``,
+    );
+    return [`One of ${values.sort().join(', ')}.`];
+  }
+  if (members.length === 0)
+    return source.length > 0
+      ? source
+      : [toCode(checker.typeToString(type, undefined, WHOLE_TYPE | INSIDE_ALIAS))];
+  const fields = members.map((member) => {
+    const own = checker.getTypeOfSymbol(member);
+    const whole = own === undefined ? 'unknown' : checker.typeToString(own, undefined, WHOLE_TYPE);
+    const shown = shorten(whole.replace(/ \| undefined\b/g, '').replaceAll('readonly ', ''));
+    return `- ${toCode(`${member.name}${member.flags & SymbolFlags.Optional ? '?' : ''}: ${shown}`)}`;
+  });
+  return [...source, fields.sort().join('\n')];
+}
+
+/** Replaces nested objects by `object`, the innermost first, until the type is short enough to read. */
+function shorten(type: string): string {
+  const shorter = type.replace(/\{[^{}]*\}/g, 'object');
+  // `Values` and `Inputs` compute a type from rows of options, which task-options.md describes.
+  const isReadable = type.length <= MAX_FIELD_TYPE_LENGTH && !/\b(Values|Inputs)</.test(type);
+  if (!isReadable && shorter !== type) return shorten(shorter);
+  return type
+    .replace(/\b(Values|Inputs)<object>/g, 'object')
+    .replaceAll('MapOf<', 'Record<string, ');
 }
 
 /** One line, without comments and modifiers. */

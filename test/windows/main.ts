@@ -1,4 +1,4 @@
-/** Runs checks.ts with Node.js for Windows under Wine. The arguments are releases of Node.js. */
+/** Runs cases.ts with Node.js for Windows under Wine. The arguments are releases of Node.js. */
 import { spawnSync } from 'node:child_process';
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -55,7 +55,7 @@ try {
   for (const folder of folders) {
     const node = join(folder, 'node.exe');
     runInWine(node, '--version');
-    runInWine(node, '--test-reporter=spec', `Z:${join(import.meta.dirname, 'checks.js')}`);
+    runInWine(node, '--test-reporter=spec', `Z:${join(import.meta.dirname, 'cases.js')}`);
   }
 } finally {
   // This ends only the processes of WINEPREFIX.

@@ -1,10 +1,13 @@
 # The machines. Install or change them with: quorate cluster apply cluster.yaml
 package: ./quorate-0.8.0.tgz
 prepare: ./prepare.sh
+# Your bucket. For AWS, leave out the endpoint.
+backups:
+  to: s3://my-bucket/hello
+  endpoint: https://s3.example
+  region: us-east-1
 settings:
   allow: [container]
-  backupEvery: 1h
-  backupTo: /var/backups/quorate
 machines:
   a1:
     ssh: root@one.example

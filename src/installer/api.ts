@@ -35,12 +35,17 @@ interface Access {
   readonly token: string;
 }
 
-/** A local port for a manager's API. It also works where sshd forbids the forwarding of ports. */
-async function openRelay({ shell, machine }: Host): Promise<Server> {
+/** Connects the descriptor 3 of a script to the API of the manager on that machine. */
+function formatConnection({ machine }: Host): string {
   // If the file gives the machine a new address, the manager keeps the old address until it restarts.
-  const script = `address=${machine.address}; pattern=$'\\nlisten: "[[]?([^]"]+)]?:${API_PORT}"'
+  return `address=${machine.address}; pattern=$'\\nlisten: "[[]?([^]"]+)]?:${API_PORT}"'
 if [[ -e ${STARTED} && $(<${STARTED}) =~ $pattern ]]; then address=\${BASH_REMATCH[1]}; fi
-exec 3<>/dev/tcp/$address/${API_PORT}
+exec 3<>/dev/tcp/$address/${API_PORT}`;
+}
+
+/** A local port for the connection that `connect` opens. It also works where sshd forbids the forwarding of ports. */
+export async function openRelay({ shell }: Host, connect: string): Promise<Server> {
+  const script = `${connect}
 cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
   const server = createServer((socket) => {
     const session = shell.open(script);
@@ -69,7 +74,7 @@ export class ClusterApi {
   async askManager(host: Host): Promise<{ view: ClusterView; accesses: Access[] } | null> {
     const tokens = await host.readTokens().catch(() => []);
     if (tokens.length === 0) return null;
-    const relay = this.#relays.get(host) ?? openRelay(host);
+    const relay = this.#relays.get(host) ?? openRelay(host, formatConnection(host));
     this.#relays.set(host, relay);
     const { port } = (await relay).address() as AddressInfo;
     const accesses = tokens.map((token) => ({ url: `https://127.0.0.1:${port}`, token }));

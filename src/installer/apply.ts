@@ -29,6 +29,7 @@ import {
   findProblem,
   type LedCluster,
   type Reached,
+  type RestoreRecord,
   type Unreached,
 } from './facts.js';
 import type { ClusterFile, Machine } from './file.js';
@@ -47,15 +48,23 @@ import {
 import { planProbes, probePorts } from './ports.js';
 import { toReached } from './provision.js';
 import { openRelease } from './release.js';
+import { describeRestore, readOutcome } from './restore/outcome.js';
+import { findUnfinished } from './restore/plan.js';
+import { Restore, type RestoreOptions } from './restore/restore.js';
 import { getApiUrl } from './settings.js';
 import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
+import { applyStore, checkStore, type StoreContext } from './store.js';
 
 export interface ApplyOptions extends DiskOptions {
   readonly create: boolean;
   readonly dryRun: boolean;
   readonly timeoutMs: number;
-  readonly recoveryKeyFile: string | undefined;
+  readonly recoveryKeyFiles: readonly string[];
+  /** Set if the user has given --restore. */
+  readonly restore: RestoreOptions | null;
+  /** Whether the credentials in this shell replace those that the store has in the cluster. */
+  readonly updateCredentials: boolean;
   readonly backupDir: string | undefined;
 }
 
@@ -83,34 +92,50 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
   for (const name of options.replaceDisks)
     if (!file.machines.some((machine) => machine.name === name))
       throw new UsageError(`--replace-disk ${name}: the file has no such machine`);
+  if (options.updateCredentials && file.backups === null)
+    throw new UsageError('--update-credentials: the file has no key backups');
+  const restore = options.restore && new Restore(options.restore, file, options.recoveryKeyFiles);
   const release = await openRelease(file);
   const prepare = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
   const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
   const { hosts, unreached } = await connectAll(file.machines, sockets);
   const lock = new ClusterLock(file.machines.filter(runsManager).length);
   const api = new ClusterApi([...hosts.values()]);
-  const context: RunContext = { ...options, file, release, hosts, api, lock };
+  const context: RunContext = { ...options, file, release, hosts, api, lock, restore };
+  const store: StoreContext = {
+    api,
+    backups: restore?.usesStore === false ? null : file.backups,
+    recoveryKeyFiles: options.recoveryKeyFiles,
+    // The credentials in a backup may have been revoked since it was made.
+    replacesCredentials: options.updateCredentials || restore !== null,
+  };
   try {
     // This comes before the lock, because a machine that is listed twice would lock itself out.
     const answered = await readMachines(context);
     refuseIfAny(checkReach(setAsideDiskless(answered, unreached, options)));
-    refuseIfAny(checkReplacedDisks(answered, options.replaceDisks));
+    // An interrupted restore is continued by the same command, although its disks have data by now.
+    if (findUnfinished({ reached: answered }) === null)
+      refuseIfAny(checkReplacedDisks(answered, options.replaceDisks));
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
     const given = { prepare, version: release.version, create: options.create };
     for (let hasStarted = false; ; ) {
       const { reached, cluster } = await gatherFacts(context, hasStarted);
       const machines = setAsideDiskless(reached, unreached, options);
       const situation = { ...given, ...machines, cluster, hasStarted };
-      const plan = makePlan(situation);
+      const plan =
+        (await restore?.makePlan(situation, [...hosts.values()], sockets)) ?? makePlan(situation);
       refuseIfAny(plan.refusals);
-      requireNewKeyFile(plan, options.recoveryKeyFile);
-      await printPlan(plan, api);
-      if (options.dryRun) return await finishDryRun(context, situation, plan);
+      requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
+      const isDrill = findRestore(situation, plan)?.isDrill === true;
+      const storeStep = plan.isPartial ? null : await checkStore(store, cluster, isDrill);
+      await printPlan(plan, storeStep, api);
+      if (options.dryRun) return await finishDryRun(context, situation, plan, storeStep);
+      await restore?.confirm();
       const runner = new StepRunner(context, situation);
       await runner.run(plan);
       if (runner.hasRebooted) print('A reboot can change a machine, so the plan is made again.');
       else if (plan.isPartial) hasStarted = true;
-      else return await finish(context, situation, plan, runner);
+      else return await finish(context, store, situation, plan, runner);
     }
   } finally {
     await api.close();
@@ -209,12 +234,18 @@ function isUnsettled(
 ): boolean {
   const { unit, hasData, isDiskMissing } = machine.facts;
   if (isDiskMissing || (unit.state !== 'running' && unit.state !== 'starting')) return false;
+  // A worker that has outlived its managers may be calling their old addresses, and would do so forever.
+  if (!runsManager(machine) && findUnfinished({ reached: all }) !== null) return false;
   if (cluster.kind === 'led') return !hasData || findProblem(machine, unit, cluster) !== null;
   // Without the managers that are stopped, there may never be an election to wait for.
   const canStart = (other: Reached): boolean =>
     runsManager(other) && other.facts.hasData && other.facts.unit.state === 'stopped';
   return runsManager(machine) && (hasStarted || !all.some(canStart));
 }
+
+/** The restore that the plan begins or continues, if there is one. */
+const findRestore = (situation: Pick<Situation, 'reached'>, { steps }: Plan) =>
+  steps.find((step) => step.kind === 'restore')?.record ?? findUnfinished(situation);
 
 function requireNewKeyFile({ steps }: Plan, path: string | undefined): void {
   if (
@@ -228,14 +259,19 @@ function requireNewKeyFile({ steps }: Plan, path: string | undefined): void {
     );
 }
 
-async function printPlan({ steps, notes }: Plan, api: ClusterApi): Promise<void> {
-  if (steps.length > 0) print('Plan:');
+async function printPlan(
+  { steps, notes }: Plan,
+  storeStep: string | null,
+  api: ClusterApi,
+): Promise<void> {
+  if (steps.length > 0 || storeStep !== null) print('Plan:');
   for (const [index, step] of steps.entries()) {
     print(`  ${index + 1}. ${describeStep(step)}`);
     if (step.kind === 'restart' && runsWorker(step.machine))
       for (const line of describeInterruptions(await api.listRunning(step.machine.name)))
         print(`       ${line}`);
   }
+  if (storeStep !== null) print(`  ${steps.length + 1}. ${storeStep}`);
   for (const note of notes) print(note);
 }
 
@@ -243,12 +279,13 @@ async function finishDryRun(
   { hosts }: RunContext,
   { reached }: Situation,
   plan: Plan,
+  storeStep: string | null,
 ): Promise<void> {
   // A prepare script that has not run yet may be what opens the ports.
   if (!plan.isPartial && !plan.steps.some(({ kind }) => kind === 'prepare'))
     refuseIfAny(await probePorts(planProbes(reached), ({ name }) => hosts.get(name) as Host));
   print(
-    plan.steps.length === 0
+    plan.steps.length === 0 && storeStep === null
       ? 'There is nothing to change.'
       : 'This was a dry run, so nothing was changed.',
   );
@@ -262,6 +299,7 @@ function failIfAny(errors: readonly string[]): void {
 
 async function finish(
   context: RunContext,
+  store: StoreContext,
   { reached }: Situation,
   plan: Plan,
   runner: StepRunner,
@@ -270,20 +308,47 @@ async function finish(
   // This call waits for a leader.
   await api.call('listManagers');
   const cluster = await api.readFacts();
-  if (cluster.kind === 'led') {
-    describeOutcome(cluster);
-    await logIn(context, cluster.id, runner.firstToken);
-  }
   const errors = [
     ...runner.failures.map(formatError),
     ...plan.skipped.map((text) => formatErrorMessage('machineFailed', text)),
   ];
+  const restored = findRestore({ reached }, plan);
+  let hasChanged = plan.steps.length > 0;
+  if (cluster.kind === 'led') {
+    // The machines are running, so the user is logged in even if the store has rejected the cluster.
+    await applyStore(store, cluster, restored?.isDrill === true).then(
+      (isChanged) => {
+        hasChanged ||= isChanged;
+      },
+      (error: unknown) => errors.push(formatError(error)),
+    );
+    describeOutcome(cluster);
+    await logIn(context, cluster.id, runner.firstToken);
+    if (restored !== null) {
+      await finishRestore(context, cluster, restored, errors.length === 0);
+      return failIfAny(errors);
+    }
+  }
   failIfAny(errors);
   // This comes last, so that --create is accepted until a run has done everything.
   const creators = plan.steps.flatMap((step) => (step.kind === 'create' ? step.machine : []));
   for (const { name } of [...creators, ...reached.filter(({ facts }) => facts.isCreating)])
     await hosts.get(name)?.finishCreation();
-  print(plan.steps.length === 0 ? 'There is nothing to change.' : 'The cluster matches the file.');
+  print(hasChanged ? 'The cluster matches the file.' : 'There is nothing to change.');
+}
+
+/** All members that can be reached have joined the restored cluster. */
+async function finishRestore(
+  { api, hosts }: RunContext,
+  cluster: LedCluster,
+  record: RestoreRecord,
+  isComplete: boolean,
+): Promise<void> {
+  const outcome = await readOutcome(api, cluster, record);
+  if (outcome.isPaused) for (const line of describeRestore(record, outcome)) print(line);
+  // This comes last, so that --restore is accepted until a run has done everything, or until the
+  // user has resumed the cluster without the machines that are missing.
+  if (isComplete || !outcome.isPaused) await hosts.get(record.founder)?.noteRestoring(null);
 }
 
 function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {

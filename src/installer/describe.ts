@@ -1,6 +1,6 @@
 /** The text of a plan. */
 import type { TaskView } from '../protocol/schemas/tasks.js';
-import { pluralize } from '../terminal/output.js';
+import { formatTime, pluralize } from '../terminal/output.js';
 import { getVersion } from './facts.js';
 import { runsManager } from './layout.js';
 import { listNames, type Step } from './plan.js';
@@ -61,6 +61,12 @@ export function describeStep(step: Step): string {
       return 'Save a backup on this computer.';
     case 'create':
       return `Create a new cluster on ${step.machine.name}.`;
+    case 'restore': {
+      const { backup, createdAt, clusterId, isDrill } = step.record;
+      return `Restore ${isDrill ? 'an independent copy of ' : ''}cluster ${clusterId} on ${step.machine.name}, as it was at ${formatTime(createdAt)} (the backup ${backup}).`;
+    }
+    case 'rejoin':
+      return `Restart ${step.machine.name}, so that it serves the restored cluster. It keeps its volumes.`;
     case 'start':
       return `Start the members that are down: ${listNames(step.starts.map(({ machine }) => machine))}.`;
     case 'confirm':

@@ -49,6 +49,20 @@ export interface Preparing {
   readonly checksum: string;
 }
 
+/** What a run with --restore leaves on the managers' machines for the next run (restore/plan.ts). */
+export interface RestoreRecord {
+  /** The name of the machine that gets the backup. */
+  readonly founder: string;
+  readonly isDrill: boolean;
+  /** The id of the backup in the store, or the path of its file. */
+  readonly backup: string;
+  /** The remaining fields describe the old cluster at the time of the backup. */
+  readonly createdAt: number;
+  readonly clusterId: string;
+  readonly timeline: string;
+  readonly managers: readonly { readonly name: string; readonly api: string }[];
+}
+
 export interface UnitFacts {
   /** crashing: the process has exited, and systemd will start it again. */
   readonly state: 'running' | 'starting' | 'stopping' | 'crashing' | 'stopped';
@@ -80,6 +94,7 @@ export interface MachineFacts {
   readonly isFounding: boolean;
   /** Whether the machine has begun a creation that no run has finished. */
   readonly isCreating: boolean;
+  readonly restoring: RestoreRecord | null;
   readonly hasJoinToken: boolean;
   readonly unit: UnitFacts;
   readonly isEnabled: boolean;

@@ -2,6 +2,10 @@
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { dirname, posix, resolve } from 'node:path';
+import { checkAddress } from '../backups/store.js';
+import { DEFAULT_REGION, DEFAULT_RETENTION, type Retention } from '../model/backup.js';
+import { parseDurationMs } from '../model/durations.js';
+import type { QuorateError } from '../protocol/errors.js';
 import { didYouMean } from '../protocol/nearest.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { isMap, isScalar, isSeq, type YamlEntry, YamlFile } from '../terminal/yaml.js';
@@ -25,12 +29,23 @@ export interface Machine {
 export const ARCHITECTURES = ['x64', 'arm64'] as const;
 export type Architecture = (typeof ARCHITECTURES)[number];
 
+/** The store for backups. A field is null or missing if the file does not set it. */
+export interface BackupsSection {
+  readonly to: string;
+  readonly endpoint: string | null;
+  readonly region: string | null;
+  readonly everyMs: number | null;
+  readonly keep: Partial<Retention>;
+}
+
 /** All paths are absolute. */
 export interface ClusterFile {
   readonly package: { readonly path: string } | { readonly version: string };
   /** The files with Node.js. For an architecture without a file, Node.js is downloaded. */
   readonly node: Partial<Record<Architecture, string>>;
   readonly prepare: string | null;
+  /** Null leaves the cluster's store as it is. */
+  readonly backups: BackupsSection | null;
   readonly machines: readonly Machine[];
 }
 
@@ -65,7 +80,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
     node: yaml.document.contents,
     offset: 0,
   });
-  root.allowKeys(['package', 'node', 'prepare', 'settings', 'machines']);
+  root.allowKeys(['package', 'node', 'prepare', 'settings', 'backups', 'machines']);
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
   const source = root.require('package', 'the file of a release, such as ./quorate-0.8.0.tgz');
   const shared = root.get('settings');
@@ -82,6 +97,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   const node = root.get('node');
   if (node?.isMap) node.allowKeys(ARCHITECTURES);
   const prepare = root.get('prepare');
+  const backups = root.get('backups');
   return {
     package: VERSION.test(source.text()) ? { version: source.text() } : { path: toPath(source) },
     node: Object.fromEntries(
@@ -91,7 +107,37 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
       }),
     ),
     prepare: prepare && toPath(prepare),
+    backups: backups && parseBackups(backups),
     machines,
+  };
+}
+
+function parseBackups(field: Field): BackupsSection {
+  field.allowKeys(['to', 'endpoint', 'region', 'every', 'keep']);
+  const to = field.require('to', 'a bucket and a prefix, such as s3://my-bucket/production').text();
+  const endpoint = field.get('endpoint')?.text() ?? null;
+  try {
+    checkAddress({ to, endpoint, region: DEFAULT_REGION });
+  } catch (error) {
+    const { path, reason } = error as QuorateError;
+    (field.get(String(path?.[0])) ?? field).fail(`${path?.[0]}: ${reason}`);
+  }
+  const every = field.get('every');
+  const everyMs = every && parseDurationMs(every.text());
+  if (!(Number(everyMs) > 0)) every?.fail('every must be a duration, such as 15m or 1h');
+  const keep = field.get('keep');
+  keep?.allowKeys(Object.keys(DEFAULT_RETENTION));
+  const counts = (keep?.fields() ?? []).map((count) => {
+    if (!/^\d+$/.test(count.text())) count.fail(`${count.name} must be a number of backups`);
+    return [count.name, Number(count.text())];
+  });
+  return {
+    // The cluster stores both without a slash at the end, and they are compared with the cluster's.
+    to: to.replace(/\/$/, ''),
+    endpoint: endpoint?.replace(/\/+$/, '') ?? null,
+    region: field.get('region')?.text() ?? null,
+    everyMs,
+    keep: Object.fromEntries(counts),
   };
 }
 

@@ -15,6 +15,7 @@ import type {
   MachineFacts,
   MachineRecord,
   Preparing,
+  RestoreRecord,
   Rollback,
   UnitFacts,
 } from './facts.js';
@@ -45,6 +46,7 @@ import {
   PREPARING,
   RECORDS,
   RELEASES,
+  RESTORING,
   ROLLBACK,
   ROOT,
   RUNTIMES,
@@ -54,7 +56,7 @@ import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './pr
 import { findBackupFolder, formatDropIn, listManagerHosts, NEEDRESTART_RULE } from './settings.js';
 import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
 
-/** `config check`, and the agent that creates a cluster, read a token but do not use it. */
+/** `config check`, and the agent that creates or restores a cluster, read a token but do not use it. */
 const PLACEHOLDER_TOKEN = formatToken({
   role: 'admin',
   cluster: '0'.repeat(8),
@@ -269,9 +271,40 @@ rm -rf ${this.#data}/${JOINING} ${this.#data}/${KEYS}`;
   async init(): Promise<{ cluster: string; recoveryKey: string; adminToken: string }> {
     const script = `${this.#formatReset()}
 ${this.#formatToken(PLACEHOLDER_TOKEN)}
-touch ${CREATING}
+rm -f ${RESTORING}; touch ${CREATING}
 ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
     return JSON.parse(await this.#change('prepare a new cluster', script));
+  }
+
+  /** With null, it removes the record, which ends the restore. */
+  async noteRestoring(record: RestoreRecord | null): Promise<void> {
+    const script =
+      record === null
+        ? `rm -f ${RESTORING}`
+        : `put ${RESTORING} 600 root ${quote(JSON.stringify(record))}`;
+    await this.#change('record the progress of the restore', script);
+  }
+
+  /**
+   * Restores a backup file into the empty data directory, and resolves with the id of the cluster.
+   * The directory counts as empty until the restore is complete. The recovery key goes through a
+   * pipe, and is never written on the machine. Only a drill works without that key.
+   */
+  async restore(backup: Readable, isDrill: boolean, recoveryKey: string | null): Promise<string> {
+    const folder = `${DATA_ROOT}/restore`;
+    const mode = isDrill ? '--with-secrets' : '--take-over';
+    const flags = recoveryKey === null ? '' : `${mode} --recovery-key-file /dev/stdin`;
+    // A manager's user cannot open a pipe that belongs to root, so `cat` makes a pipe of that user.
+    const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#data} --name ${this.machine.name} ${flags} --json`;
+    // Like an upload, the script does not hold its lock while it waits for its input.
+    const script = `rm -rf ${folder}.*; part=$(mktemp -d ${folder}.XXXXXX)
+trap 'rm -rf $part' EXIT; flock -u 8
+cat >$part/backup; chown -R ${this.#user} $part; fence
+${this.#formatReset()}
+${this.#formatToken(PLACEHOLDER_TOKEN)}
+rm -f ${CREATING}
+printf %s ${quote(recoveryKey ?? '')} | ${this.#asUser}sh -c "${command}"`;
+    return JSON.parse(await this.#change('restore the backup', script, backup)).cluster;
   }
 
   /** Prepares the empty data directory to join the cluster whose manager is at `url`. */
@@ -285,6 +318,7 @@ fi`;
     // A worker that was refused its name has stored another name, and has nothing else to lose.
     const forgetName = `rm -f ${this.#data}/workers/*/*/worker.json`;
     const script = `${this.#formatToken(token)}
+rm -f ${RESTORING}
 ${runsManager(this.machine) ? prepare : forgetName}
 ${this.#formatRecord(cluster)}`;
     await this.#change('prepare to join the cluster', script);

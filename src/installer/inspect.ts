@@ -22,6 +22,7 @@ import {
   PREPARING,
   RECORDS,
   RELEASES,
+  RESTORING,
   ROLES,
   ROLLBACK,
   ROOT,
@@ -99,6 +100,7 @@ function listProbes(role: Role) {
     cluster: `grep -ao 'quorate_admin_[0-9a-f]*' ${data}/${KEYS}/console | cut -d_ -f3`,
     foundsCluster: `grep -q '"newClusterId":"' ${data}/${JOINING} && echo yes`,
     isCreating: `[ -e ${CREATING} ] && echo yes`,
+    restoring: `cat ${RESTORING}`,
     hasJoinToken: `[ -e ${JOIN_TOKEN} ] && echo yes`,
     unit: formatUnitScript(role),
     enabled: `systemctl is-enabled ${getUnit(role)}`,
@@ -160,6 +162,7 @@ export function parseFacts(
     // The unit is enabled only after the recovery key has been saved.
     isFounding: word('foundsCluster') !== '' && isEnabled,
     isCreating: word('isCreating') !== '',
+    restoring: json('restoring'),
     hasJoinToken: word('hasJoinToken') !== '',
     unit: parseUnit(raw('unit')),
     isEnabled,

@@ -31,6 +31,8 @@ export const PREPARE_BOOT = '/run/quorate-cluster.prepare';
 export const PREPARING = `${ROOT}/preparing`;
 /** Exists on the first manager until a run has finished the creation of the cluster. */
 export const CREATING = `${ROOT}/creating`;
+/** Holds a `RestoreRecord` from before a backup is restored until a run has finished the restore. */
+export const RESTORING = `${ROOT}/restoring`;
 export const DATA_ROOT = '/var/lib/quorate';
 /** The `MachineRecord` is kept twice, because the system or the data can be wiped alone. */
 export const RECORDS = [`${ROOT}/machine.json`, `${DATA_ROOT}/machine.json`] as const;

@@ -35,6 +35,7 @@ import {
   isVoter,
   type LedCluster,
   type Reached,
+  type RestoreRecord,
   type Unreached,
 } from './facts.js';
 import type { Machine } from './file.js';
@@ -75,6 +76,10 @@ export type Step =
   | { readonly kind: 'start'; readonly starts: readonly Start[] }
   /** confirm: wait for a restart of an earlier run. update: write files, without a restart. */
   | { readonly kind: 'create' | 'confirm' | 'update'; readonly machine: Reached }
+  /** The first manager gets a backup, and thereby becomes the cluster (restore/plan.ts). */
+  | { readonly kind: 'restore'; readonly machine: Reached; readonly record: RestoreRecord }
+  /** A worker that has outlived its managers restarts with the addresses of the restored cluster. */
+  | { readonly kind: 'rejoin'; readonly machine: Reached }
   /** `isWiped`: the cluster still has a member of this name. */
   | { readonly kind: 'join'; readonly machine: Reached; readonly isWiped: boolean }
   | {
@@ -96,13 +101,13 @@ export interface Plan {
   readonly isPartial: boolean;
 }
 
-const NOTHING: Plan = { refusals: [], steps: [], skipped: [], notes: [], isPartial: false };
+export const NOTHING: Plan = { refusals: [], steps: [], skipped: [], notes: [], isPartial: false };
 const refuse = (...refusals: string[]): Plan => ({ ...NOTHING, refusals });
 export const listNames = (machines: readonly { readonly name: string }[]): string =>
   machines.map(({ name }) => name).join(', ');
 export const describeUnreached = ({ name, reason, isDiskMissing }: Unreached): string =>
   isDiskMissing ? reason : `${name} cannot be reached over SSH (${reason}).`;
-const describeSkipped = (machine: Unreached): string =>
+export const describeSkipped = (machine: Unreached): string =>
   machine.isDiskMissing
     ? `${machine.name} is skipped. ${machine.reason}`
     : `${describeUnreached(machine)} It is skipped.`;
@@ -174,7 +179,7 @@ function planCreation(situation: Situation): Plan {
   const founder = managers.find(({ facts }) => facts.isFounding) ?? (managers[0] as Reached);
   if (!create)
     return refuse(
-      'None of the machines has the data of a cluster. To create a new cluster, run the command with --create. If you expected a cluster here, check that the disks are mounted, or restore a backup as docs/operations/install.md describes.',
+      'None of the machines has the data of a cluster. To create a new cluster, run the command with --create. If you expected a cluster here, check that the disks are mounted, or restore a backup with --restore.',
     );
   const others = [...managers, ...reached.filter((machine) => !runsManager(machine))];
   return {
@@ -203,7 +208,7 @@ const wasBeingPrepared = ({ reached, prepare }: Situation, { name }: Machine): b
   );
 
 /** The steps that come before any restart. `changing` will start with their wanted installation. */
-function planPreparation(
+export function planPreparation(
   situation: Situation,
   changing: readonly Reached[],
   isServing: (machine: Reached) => boolean,
@@ -273,7 +278,7 @@ function explainNoLeader(situation: Situation, known: readonly string[] | null):
   const silent = unreached.filter(runsManager);
   if (survivors.length === 0 && silent.length === 0)
     return [
-      `No manager has any data, but these workers have belonged to a cluster: ${listNames(reached.filter(({ facts }) => facts.hasData))}. Check that the managers' disks are mounted, or restore a backup as docs/operations/install.md describes.`,
+      `No manager has any data, but these workers have belonged to a cluster: ${listNames(reached.filter(({ facts }) => facts.hasData))}. Check that the managers' disks are mounted, or restore a backup with --restore.`,
     ];
   // Only a running manager can say who votes. The file may list managers that never joined.
   const voters = known ?? [];
@@ -512,7 +517,7 @@ function describeOmitted({ reached, unreached }: Situation, cluster: LedCluster)
     });
 }
 
-function describeManagerCount({ reached, unreached }: Situation): string[] {
+export function describeManagerCount({ reached, unreached }: Situation): string[] {
   const count = [...reached, ...unreached].filter(runsManager).length;
   if ([1, 3, 5].includes(count)) return [];
   return [

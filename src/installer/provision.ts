@@ -1,15 +1,11 @@
 /** The steps that `cluster apply` and `cluster install` have in common. */
-import { mkdirSync } from 'node:fs';
-import { join } from 'node:path';
-import { syncPath } from '../../system/sync.js';
-import { configDirectory } from '../terminal/contexts.js';
-import { createTokenFile } from '../terminal/token-file.js';
 import { findArchitecture } from './checks.js';
 import { InstallError } from './errors.js';
 import type { Installation, MachineFacts, Reached, Rollback } from './facts.js';
 import type { ClusterFile, Machine } from './file.js';
 import { report } from './health.js';
 import type { Host } from './host.js';
+import { saveRecoveryKey } from './recovery-keys.js';
 import type { Release } from './release.js';
 import { formatSettings } from './settings.js';
 
@@ -61,16 +57,9 @@ export async function upload(host: Host, machine: Reached, release: Release): Pr
 export async function found(host: Host, keyFile: string | undefined): Promise<string> {
   await host.stopIfEmpty();
   const { cluster, recoveryKey, adminToken } = await host.init();
-  const folder = join(configDirectory(), 'recovery-keys');
-  if (keyFile === undefined) mkdirSync(folder, { recursive: true, mode: 0o700 });
-  const path = keyFile ?? join(folder, cluster);
-  createTokenFile(path).write(recoveryKey);
-  await syncPath(path);
+  const advice = await saveRecoveryKey(recoveryKey, keyFile, cluster);
   report(host.machine, `creating cluster ${cluster}`);
-  report(
-    host.machine,
-    `the recovery key is in ${path} on this computer. Keep a copy in a safe place, apart from the backups`,
-  );
+  report(host.machine, advice);
   return adminToken;
 }
 

@@ -19,6 +19,7 @@ import {
   isConnected,
   isVoter,
   type Reached,
+  type RestoreRecord,
   type Rollback,
   type UnitFacts,
 } from './facts.js';
@@ -43,6 +44,7 @@ import {
   upload,
 } from './provision.js';
 import type { Release } from './release.js';
+import type { Restore } from './restore/restore.js';
 import { hasMoved } from './settings.js';
 
 const JOIN_TOKEN_TTL = '10m';
@@ -58,7 +60,10 @@ export interface RunContext {
   readonly lock: ClusterLock;
   /** How long one machine may take to become healthy. */
   readonly timeoutMs: number;
-  readonly recoveryKeyFile: string | undefined;
+  /** A new recovery key is written into the first of these files. */
+  readonly recoveryKeyFiles: readonly string[];
+  /** Set if the user has given --restore. */
+  readonly restore: Restore | null;
   readonly backupDir: string | undefined;
 }
 
@@ -116,6 +121,10 @@ export class StepRunner {
         return this.#saveBackup();
       case 'create':
         return this.#create(step.machine);
+      case 'restore':
+        return this.#restore(step.machine, step.record);
+      case 'rejoin':
+        return this.#start([{ machine: step.machine, installation: step.machine.wanted }]);
       case 'start':
         return this.#situation.cluster.kind === 'led'
           ? this.#start(step.starts)
@@ -279,7 +288,15 @@ export class StepRunner {
     const change = this.#toChange(machine, null);
     await change.host.install(machine.wanted, null);
     if (!machine.facts.isFounding)
-      this.firstToken = await found(change.host, this.#context.recoveryKeyFile);
+      this.firstToken = await found(change.host, this.#context.recoveryKeyFiles[0]);
+    await change.host.restart();
+    await finishChange(change);
+  }
+
+  async #restore(machine: Reached, record: RestoreRecord): Promise<void> {
+    const restore = this.#context.restore as Restore;
+    await restore.fill(machine, record, this.#situation.reached, (each) => this.#host(each));
+    const change = this.#toChange(machine, null);
     await change.host.restart();
     await finishChange(change);
   }

@@ -31,11 +31,19 @@ export const listParts: ListParts = () => [
     variables: ['BASE_BUILD'],
   },
   {
+    name: 'cluster-restore',
+    what: 'A cluster backs up to MinIO and Garage, and `quorate cluster apply --restore` brings it back on other machines, although the command is killed in each phase.',
+    tier: 'nightly',
+    command: runTests(['machines/restore.long'], { timeoutMinutes: 60 }),
+    env: { TAP_TIMEOUT: '3600' },
+    tools: [...MACHINES, 'minio', 'garage'],
+  },
+  {
     name: 'first-machines',
     what: 'The first deployment is followed up to its containers, and commands reach a private cluster through SSH.',
     tier: 'nightly',
     command: runTests(['machines/bed.long', 'machines/tunnel.long', 'machines/guide.long']),
-    tools: [...MACHINES],
+    tools: [...MACHINES, 'minio'],
     reads: ['pages'],
   },
 ];

@@ -5,6 +5,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageVersion } from '../../src/shared/package.js';
+import { skipWithout, startStore } from '../backups/stores.js';
 import t from '../exact-tap.js';
 import { containing } from '../pattern.js';
 import { runScript } from '../week/readme.js';
@@ -15,6 +16,7 @@ import { packBuild } from './package.js';
 await runInBed(async (bed) => {
   await t.test(
     'the guide leads from empty machines to a cluster that accepts its files',
+    { skip: skipWithout('minio') },
     async (t) => {
       const machines = await Promise.all(['one', 'two', 'three'].map((name) => bed.add(name)));
       bed.setPrivateNetworkReachable(false);
@@ -22,7 +24,9 @@ await runInBed(async (bed) => {
       for (const machine of machines)
         await machine.run(`printf '#!/bin/sh\\necho "$*" >> /root/apt\\n' > /usr/local/bin/apt-get
         chmod +x /usr/local/bin/apt-get`);
-      const env = { ...bed.env, ...installGlobally(join(bed.home, 'global')) };
+      // Each command runs in its own shell, so the credentials that the guide exports are given here.
+      const store = await startStore(t, 'minio', { host: '192.0.2.254' });
+      const env = { ...bed.env, ...store.env, ...installGlobally(join(bed.home, 'global')) };
       const run = (command: string): Promise<string> => runScript(command, bed.home, env);
       packBuild(join(bed.home, `quorate-${packageVersion()}.tgz`));
       writeFileSync(join(bed.home, 'secrets.env'), SECRETS);
@@ -30,9 +34,12 @@ await runInBed(async (bed) => {
       const [install, copy = '', ...commands] = getCommands(/^\d/);
       t.equal(install, `npm install --global ./quorate-${packageVersion()}.tgz`);
       await run(copy);
-      editFile(
-        join(bed.home, 'cluster.yaml'),
-        (text) => `node: ${process.execPath}\n${text.replaceAll('.example', '')}`,
+      editFile(join(bed.home, 'cluster.yaml'), (text) =>
+        `node: ${process.execPath}\n${text}`
+          .replace('s3://my-bucket/hello', store.address.to)
+          .replace('https://s3.example', store.address.endpoint)
+          .replace('us-east-1', store.address.region)
+          .replaceAll('.example', ''),
       );
       for (const command of commands.filter((each) => !each.startsWith('docker '))) {
         t.comment(command);
@@ -48,6 +55,8 @@ await runInBed(async (bed) => {
         );
       for (const machine of machines)
         t.match(await machine.run('cat /root/apt'), containing('docker.io'), 'prepare has run');
+      await run('quorate backup now');
+      t.match((await store.listKeys()).join(), /\.age,/, 'the bucket has a backup');
       t.match(await run('quorate cluster apply cluster.yaml'), containing('nothing to change'));
     },
   );

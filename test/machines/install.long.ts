@@ -102,7 +102,7 @@ rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc
     },
   );
 
-  await t.test('a cluster that has lost all managers is restored as the guide says', async (t) => {
+  await t.test('a cluster that has lost all managers is restored by hand', async (t) => {
     t.match(await runQuorate(bed, 'run', '--id', 'before', '--', 'true'), { code: 0 });
     t.match(await runQuorate(bed, 'backup', 'cluster.backup'), { code: 0 });
     const key = await a1.run('cat /root/recovery-key');

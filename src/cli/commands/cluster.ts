@@ -1,15 +1,30 @@
 import { Command, Option } from 'commander';
 import { formatWords } from '../../protocol/run-text.js';
+import { UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
 import { listSettings } from '../lib/config/configuration.js';
+import { confirm } from '../lib/confirm.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
 interface Flags {
   readonly create?: boolean;
   readonly timeout: string;
-  readonly recoveryKeyFile?: string;
+}
+
+interface ApplyFlags extends Flags {
+  readonly dryRun?: boolean;
+  readonly backupDir?: string;
+  readonly replaceDisk?: string[];
+  readonly recoveryKeyFile?: string[];
+  readonly updateCredentials?: boolean;
+  readonly restore?: boolean;
+  readonly backup?: string;
+  readonly cluster?: string;
+  readonly drill?: boolean;
+  readonly withSecrets?: boolean;
+  readonly yes?: boolean;
 }
 
 export const command = (): Command =>
@@ -29,7 +44,7 @@ const timeoutOption = (): Option =>
 const apply = (): Command =>
   new Command('apply')
     .description(
-      'Make the machines match a file, over SSH: create a cluster, add or replace machines, change settings, or upgrade. If it is interrupted, run it again.',
+      'Make the machines match a file, over SSH: create a cluster, add or replace machines, change settings, upgrade, or restore a backup. If it is interrupted, run it again.',
     )
     .argument(
       '<file>',
@@ -44,31 +59,56 @@ const apply = (): Command =>
     )
     .addOption(timeoutOption())
     .addOption(
+      new Option(
+        '--restore',
+        "restore a lost cluster on empty machines, from the newest backup in the file's store",
+      ).conflicts('create'),
+    )
+    .option(
+      '--backup <id>',
+      'with --restore: restore this backup of the store, or this backup file',
+    )
+    .option(
+      '--cluster <id>',
+      'with --restore: the cluster to restore, if the store has backups of several clusters',
+    )
+    .option(
+      '--drill',
+      'with --restore: make an independent copy, which cannot disturb the original cluster',
+    )
+    .option('--with-secrets', 'with --drill: also give the copy the values of the secrets')
+    .option('--yes', 'with --restore: confirm that the old cluster is off for good')
+    .option(
+      '--update-credentials',
+      "replace the store's credentials in the cluster by AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+    )
+    .addOption(
       recoveryKeyOption(
-        'with --create: write the recovery key into this file (default: a file in ~/.config/quorate/recovery-keys)',
-      ),
+        'the file with the recovery key, which a restore and a new store need (repeatable). With --create, the key is written into this file (default: the files in ~/.config/quorate/recovery-keys)',
+      ).argParser((file: string, files: string[] = []) => [...files, file]),
     )
     .option(
       '--backup-dir <directory>',
       'where to save the backup before an upgrade (default: ~/.local/state/quorate/backups)',
     )
-    .addHelpText('after', '\nExample:\n  quorate cluster apply cluster.yaml --create')
-    .action(
-      async (
-        path: string,
-        flags: Flags & { dryRun?: boolean; backupDir?: string; replaceDisk?: string[] },
-      ) => {
-        const options = {
-          ...toOptions(flags),
-          dryRun: flags.dryRun === true,
-          backupDir: flags.backupDir,
-          replaceDisks: flags.replaceDisk ?? [],
-        };
-        const file = await readFile(path);
-        const { applyCluster } = await import('../../installer/apply.js');
-        await applyCluster(file, options);
-      },
-    );
+    .addHelpText(
+      'after',
+      '\nExamples:\n  quorate cluster apply cluster.yaml --create\n  quorate cluster apply cluster.yaml --restore --recovery-key-file key',
+    )
+    .action(async (path: string, flags: ApplyFlags) => {
+      const options = {
+        ...toOptions(flags),
+        dryRun: flags.dryRun === true,
+        backupDir: flags.backupDir,
+        recoveryKeyFiles: flags.recoveryKeyFile ?? [],
+        updateCredentials: flags.updateCredentials === true,
+        restore: toRestoreOptions(flags),
+        replaceDisks: flags.replaceDisk ?? [],
+      };
+      const file = await readFile(path);
+      const { applyCluster } = await import('../../installer/apply.js');
+      await applyCluster(file, options);
+    });
 
 const install = (): Command =>
   new Command('install')
@@ -97,13 +137,19 @@ const install = (): Command =>
       async (
         path: string,
         name: string,
-        flags: Flags & { tokenFile?: string; out?: string; replaceDisk?: boolean },
+        flags: Flags & {
+          tokenFile?: string;
+          out?: string;
+          recoveryKeyFile?: string;
+          replaceDisk?: boolean;
+        },
       ) => {
         const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
         const options = {
           ...toOptions(flags),
           token,
           out: flags.out,
+          recoveryKeyFile: flags.recoveryKeyFile,
           replaceDisk: flags.replaceDisk === true,
         };
         const file = await readFile(path);
@@ -124,13 +170,29 @@ const login = (): Command =>
       await logInToCluster(file);
     });
 
-function toOptions({ create, timeout, recoveryKeyFile }: Flags) {
+function toRestoreOptions(flags: ApplyFlags) {
+  const { restore, backup, cluster, drill, withSecrets, yes } = flags;
+  const stray = Object.entries({ backup, cluster, drill }).find(([, value]) => value !== undefined);
+  if (restore !== true && stray !== undefined)
+    throw new UsageError(`--${stray[0]} needs --restore`);
+  if (withSecrets === true && drill !== true)
+    throw new UsageError('--with-secrets needs --drill. Any other restore brings the secrets back');
+  if (restore !== true) return null;
+  return {
+    backup,
+    clusterId: cluster,
+    isDrill: drill === true,
+    withSecrets: withSecrets === true,
+    confirm: async (question: string) => yes === true || (await confirm(question)),
+  };
+}
+
+function toOptions({ create, timeout }: Flags) {
   // A closed terminal must not stop a run between a restart and its check.
   continueOnOutputError('the changes continue');
   return {
     create: create === true,
     timeoutMs: parseDurationFlag(timeout, '--timeout'),
-    recoveryKeyFile,
     commandLine: formatWords(['quorate', ...process.argv.slice(2)]),
   };
 }

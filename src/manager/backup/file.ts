@@ -142,6 +142,21 @@ export async function openBackup(
   };
 }
 
+/** Reads only the header from the bytes of a backup, and does not check the rest. `name` is for errors. */
+export async function readBackupHeader(
+  name: string,
+  bytes: AsyncIterable<Uint8Array>,
+): Promise<BackupHeader> {
+  const gunzip = createGunzip();
+  pipeline(Readable.from(bytes), gunzip, () => {});
+  const reader = new ByteReader(gunzip as AsyncIterable<Buffer>);
+  try {
+    return parseHeader(name, await reader.line());
+  } finally {
+    await reader.close();
+  }
+}
+
 function parseHeader(path: string, line: string): BackupHeader {
   const header = JSON.parse(line) as BackupHeader;
   if (header.format !== BACKUP_FORMAT)

@@ -114,7 +114,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     const { settings, machines } = parse(readFileSync(join(project, 'cluster.yaml'), 'utf8'));
     const dataDir = join(folder, 'agent');
     const agentFile = join(folder, 'agent.yaml');
-    const own = { dataDir, listen: `${node.address}:7101`, backupTo: join(folder, 'backups') };
+    const own = { dataDir, listen: `${node.address}:7101` };
     writeFileSync(agentFile, JSON.stringify({ ...settings, ...machines.a1.settings, ...own }));
     const inNode = ['--target', `${node.engine.pid}`, '--net', process.execPath, CLI];
     const agent = spawn('nsenter', [...inNode, 'agent', '--config', agentFile, '--tls'], {

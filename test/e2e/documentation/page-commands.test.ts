@@ -22,6 +22,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/quick-start.ts': /^docs\/operations\/deploy.md, Three machines/,
   'run by test/machines/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
+  'run by test/machines/restore.long.ts': /^docs\/operations\/restore.md,/,
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':

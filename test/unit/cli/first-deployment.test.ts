@@ -7,11 +7,11 @@ import { getCommands } from '../../machines/guide.js';
 import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';
 
-t.test('the first release takes twelve commands, and a later release takes two', async (t) => {
-  t.equal(getCommands(/^\d/).length, 12);
+t.test('the first release takes thirteen commands, and a later release takes two', async (t) => {
+  t.equal(getCommands(/^\d/).length, 13);
   t.equal(getCommands(/^Each later release/).length, 2);
   t.equal(getCommands(/^Get a message/).length, 2);
-  t.equal(getCommands(/./).length, 16, 'no other section has commands');
+  t.equal(getCommands(/./).length, 17, 'no other section has commands');
   for (const command of getCommands(/./)) t.notMatch(command, /&|;|\|\||\.sh\b/);
   // A pipe may carry a value into a secret, but must not chain other commands.
   for (const command of getCommands(/./).filter((each) => each.includes('|')))

@@ -1,0 +1,45 @@
+/** The recovery keys on the user's computer. No machine of a cluster keeps such a key. */
+import { existsSync, mkdirSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { syncPath } from '../../system/sync.js';
+import { parseRecoveryKeys } from '../backups/keys.js';
+import { configDirectory } from '../terminal/contexts.js';
+import { UsageError } from '../terminal/exit.js';
+import { createTokenFile } from '../terminal/token-file.js';
+
+export const getKeyFolder = (): string => join(configDirectory(), 'recovery-keys');
+
+/** Returns the keys in these files. Without files, it returns the keys that earlier runs have saved. */
+export function readRecoveryKeys(files: readonly string[]): string[] {
+  if (files.length > 0) return files.flatMap(readKeyFile);
+  const folder = getKeyFolder();
+  return (existsSync(folder) ? readdirSync(folder) : []).flatMap((name) => {
+    try {
+      return readKeyFile(join(folder, name));
+    } catch {
+      // The user has not named this file, and it may have nothing to do with this cluster.
+      return [];
+    }
+  });
+}
+
+function readKeyFile(path: string): string[] {
+  try {
+    return parseRecoveryKeys(readFileSync(path, 'utf8'));
+  } catch (error) {
+    throw new UsageError(`--recovery-key-file ${path}: ${(error as Error).message}`);
+  }
+}
+
+/** Writes a new key to `file`, or else into the folder of keys. Returns the words for the user. */
+export async function saveRecoveryKey(
+  key: string,
+  file: string | undefined,
+  name: string,
+): Promise<string> {
+  if (file === undefined) mkdirSync(getKeyFolder(), { recursive: true, mode: 0o700 });
+  const path = file ?? join(getKeyFolder(), name);
+  createTokenFile(path).write(key);
+  await syncPath(path);
+  return `the recovery key is in ${path} on this computer. Keep a copy in a safe place, apart from the backups`;
+}

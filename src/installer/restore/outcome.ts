@@ -1,0 +1,87 @@
+/** The last lines of a restore: what the user has now, what to check, and what to type next. */
+import type { ResponseOf } from '../../protocol/http.js';
+import { formatTime, pluralize } from '../../terminal/output.js';
+import type { ClusterApi } from '../api.js';
+import type { LedCluster, RestoreRecord } from '../facts.js';
+import { API_PORT } from '../layout.js';
+
+export interface Outcome {
+  readonly cluster: Pick<LedCluster, 'nodes' | 'volumes'>;
+  readonly pendingTasks: number;
+  readonly isPaused: boolean;
+  /** The services and schedules that have the address of an old manager, such as `service shop.api`. */
+  readonly stale: readonly string[];
+}
+
+const MANAGER_URL = new RegExp(`https://[\\w.:[\\]-]+:${API_PORT}\\b`, 'g');
+
+/** Whether a definition names a manager that the cluster does not have. */
+export function hasOldAddress(
+  definition: unknown,
+  old: readonly { readonly api: string }[],
+  current: readonly { readonly api: string }[],
+): boolean {
+  const text = JSON.stringify(definition);
+  // The addresses may also be from before an earlier restore, and then the backup does not list them.
+  const found = [
+    ...old
+      .map(({ api }) => api)
+      .filter((api) => new RegExp(`${api.replace(/\W/g, '\\$&')}\\b`).test(text)),
+    ...(text.match(MANAGER_URL) ?? []),
+  ];
+  return found.some((url) => !current.some(({ api }) => api === url));
+}
+
+export async function readOutcome(
+  api: ClusterApi,
+  cluster: LedCluster,
+  record: RestoreRecord,
+): Promise<Outcome> {
+  const isStale = (definition: unknown) =>
+    hasOldAddress(definition, record.managers, cluster.managers);
+  const stale: string[] = [];
+  for (const { id } of (await api.call('listServices')).services)
+    if (isStale((await api.call('getService', { params: { id } })).definition))
+      stale.push(`service ${id}`);
+  for (let cursor: string | null | undefined; cursor !== null; ) {
+    const page: ResponseOf<'listSchedules'> = await api.call('listSchedules', {
+      query: cursor === undefined ? {} : { cursor },
+    });
+    stale.push(...page.schedules.filter(isStale).map(({ id }) => `schedule ${id}`));
+    cursor = page.cursor;
+  }
+  const { tasks, paused } = await api.call('getCluster');
+  const isPaused = paused.some(({ queue }) => queue === null);
+  return { cluster, stale, isPaused, pendingTasks: tasks.pending };
+}
+
+export function describeRestore(record: RestoreRecord, outcome: Outcome): string[] {
+  const { cluster, stale, pendingTasks } = outcome;
+  const time = formatTime(record.createdAt);
+  const lost = cluster.nodes.filter(({ state }) => state === 'lost').map(({ id }) => id);
+  const unusable = cluster.volumes.filter(({ state }) => state !== 'ready').map(({ name }) => name);
+  const checks = [
+    record.isDrill
+      ? `Look at the copy, for example with quorate tasks. It has ${pluralize(pendingTasks, 'pending task')}.`
+      : `Check the ${pluralize(pendingTasks, 'pending task')} with quorate tasks --state pending. A task that ran after the backup will run again, unless you cancel it.`,
+    !record.isDrill &&
+      'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again.',
+    stale.length > 0 &&
+      `These definitions still have the addresses of the old managers: ${stale.join(', ')}. Run quorate apply with their files again.`,
+    lost.length > 0 &&
+      `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
+    unusable.length > 0 &&
+      `These volumes are not available: ${unusable.join(', ')}. quorate volumes says what each of them needs.`,
+    'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true',
+    record.isDrill
+      ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'
+      : 'Start the work: quorate resume',
+  ].filter((check) => check !== false);
+  return [
+    record.isDrill
+      ? `This drill has made an independent copy of cluster ${record.clusterId}, as it was at ${time}. The copy never changes the store. Your commands now go to the copy: quorate login lists your clusters, and quorate login --context NAME switches back.`
+      : `The cluster has been restored as it was at ${time}, from the backup ${record.backup}. Everything that happened after that time is lost.`,
+    'The cluster is paused, so no job, schedule or service runs yet. Next:',
+    ...checks.map((check, index) => `  ${index + 1}. ${check}`),
+  ];
+}

@@ -1,0 +1,60 @@
+/** Decides how the cluster's store for backups must change to match the file. It is pure. */
+import {
+  DEFAULT_BACKUP_EVERY_MS,
+  DEFAULT_REGION,
+  DEFAULT_RETENTION,
+  formatStore,
+  isSamePlace,
+  type Retention,
+  type StoreAddress,
+} from '../model/backup.js';
+import { formatExactDuration } from '../model/durations.js';
+import type { BackupStoreView } from '../protocol/schemas/backups.js';
+import type { BackupsSection } from './file.js';
+
+export type CurrentStore = Omit<BackupStoreView, 'last' | 'error' | 'warning'>;
+
+export interface StoreChange extends StoreAddress {
+  readonly everyMs: number;
+  readonly keep: Retention;
+  /** Whether the credentials in this shell are sent to the cluster. */
+  readonly takesCredentials: boolean;
+  /** Whether the user must show the recovery key, because backups will go to a new place. */
+  readonly needsKey: boolean;
+}
+
+/**
+ * Returns null if nothing has to change. A colleague's shell may hold the credentials and the region
+ * of another account. So the shell counts only if the cluster has no credentials yet, or if the user
+ * has asked for that with `replacesCredentials`.
+ */
+export function planStore(
+  wanted: BackupsSection | null,
+  current: CurrentStore | null,
+  shell: { readonly replacesCredentials: boolean; readonly region: string | undefined },
+): StoreChange | null {
+  if (wanted === null) return null;
+  const takesCredentials = shell.replacesCredentials || current?.hasCredentials !== true;
+  const change = {
+    to: wanted.to,
+    endpoint: wanted.endpoint,
+    region:
+      wanted.region ??
+      (takesCredentials ? shell.region : undefined) ??
+      current?.region ??
+      DEFAULT_REGION,
+    everyMs: wanted.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
+    keep: { ...DEFAULT_RETENTION, ...wanted.keep },
+  };
+  const isSame =
+    current !== null &&
+    isSamePlace(change, current) &&
+    change.region === current.region &&
+    change.everyMs === current.everyMs &&
+    Object.entries(change.keep).every(([name, n]) => current.keep[name as keyof Retention] === n);
+  if (isSame && !takesCredentials) return null;
+  return { ...change, takesCredentials, needsKey: !isSamePlace(change, current ?? undefined) };
+}
+
+export const describeStoreChange = (change: StoreChange): string =>
+  `Upload a backup to ${formatStore(change)} every ${formatExactDuration(change.everyMs)}, with the credentials ${change.takesCredentials ? 'in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY' : 'that the cluster has'}.`;

@@ -49,7 +49,7 @@ install_tools() {
   export TEST_PYTHON=$scratch/python/bin/python
   install_from_conda_forge wagtail python=3.13 django=6.0 wagtail=7.3 watchfiles
   export WAGTAIL_PYTHON=$scratch/wagtail/bin/python
-  REQUIRED_TOOLS+=' traefik podman test_python wagtail'
+  REQUIRED_TOOLS+=' traefik podman actionlint test_python wagtail'
 }
 
 # The further programs of `make check TIER=nightly`.

@@ -1,7 +1,7 @@
 import t from '../exact-tap.js';
 import { runHistory } from './history.js';
 
-/** The short form of `make check ONLY=history`: two faults. `make check` runs them all. */
+/** This short form has two faults. `make check ONLY=history` runs all faults. */
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const LIMIT_MS = 200_000;
 t.setTimeout(LIMIT_MS + 100_000);

@@ -1,5 +1,6 @@
 /** The command behind `make check`. README.md in this folder describes how to use it. */
 import { readFileSync } from 'node:fs';
+import { devNull } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../support/package-root.js';
@@ -79,7 +80,9 @@ const files = readFiles();
 const getHash = (part: Part): string => hashPart(part, files, process.env);
 const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'));
 const savedFile = `test/checks/records/${version}.json`;
-const record = new CheckRecord(join(root, '.out/checks.jsonl'), join(root, savedFile));
+// The release workflow sees only the committed record, so `--require` ignores the local runs too.
+const localFile = values.require ? devNull : join(root, '.out/checks.jsonl');
+const record = new CheckRecord(localFile, join(root, savedFile));
 
 if (values.list) write(formatList(parts, record, getHash));
 else if (isAboutRelease) {
@@ -90,7 +93,7 @@ else if (isAboutRelease) {
     write(`The record is now in ${savedFile}. Commit that file.\n`);
   }
   if (values.require && unexplained > 0)
-    refuse(`run make check TIER=release, or give each missing part a reason in ${savedFile}`);
+    refuse(`run make check TIER=release and make check SAVE=1, or give reasons in ${savedFile}`);
 } else {
   const reportFile = process.env['PART_REPORT'];
   // A part may call make or this command again, which must not inherit the choices of this run.

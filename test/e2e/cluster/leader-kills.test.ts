@@ -9,8 +9,8 @@ import { faults, TestCluster, waitFor } from '../cluster.js';
 t.setTimeout(0);
 
 /**
- * The leader is killed again and again while clients submit and workers work. `make check`
- * kills 20.
+ * The leader is killed again and again while clients submit and workers work.
+ * `make check ONLY=leader-kills` kills 6 leaders, or 20 with `TIER=release`.
  */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;

@@ -4,6 +4,7 @@ import { number, type Series, spread } from '../support/report.js';
 import { LOADS } from '../support/step-loads.js';
 import { formatTable } from './generated.js';
 import {
+  type DensityFigure,
   type Result,
   type ResultName,
   readResult,
@@ -21,6 +22,13 @@ const count = (value: number): string => value.toLocaleString('en-US');
 const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>): string[][] => [
   [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
   ...rows.map((of) => row(of.figure, of.quorate, of.overBullmq, of.overBase)),
+];
+
+const DENSITY_FIGURES: readonly [DensityFigure, string][] = [
+  ['restCpuMsPerSecond', 'at rest, CPU milliseconds a second'],
+  ['restMemoryMiB', 'at rest, MiB'],
+  ['restartCpuSeconds', 'a restart of the worker, CPU seconds'],
+  ['deployCpuSeconds', 'the deploy, CPU seconds'],
 ];
 
 /** The first row is the header. */
@@ -140,6 +148,20 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ name, healthy, cpuMsPerSecond, overBase }) => [
       name,
       ...[healthy, cpuMsPerSecond, overBase].map(spread),
+    ]),
+  ],
+  density: ({ rows }) => [
+    ['', ...rows.map(({ name }) => name), 'this build over `baseline`'],
+    ...DENSITY_FIGURES.map(([figure, name]) =>
+      row(name, ...rows.map((side) => side[figure]?.own), rows[0]?.[figure]?.overBase),
+    ),
+  ],
+  'density-growth': ({ sides, real, virtual }) => [
+    ['CPU milliseconds a second', ...sides],
+    ...real.map((of) => [`${of.containers} containers`, ...of.cpuMsPerSecond.map(number)]),
+    ...virtual.map(({ services, cpuMsPerSecond }) => [
+      `${count(services)} services in virtual time`,
+      ...sides.map((_, at) => cpuMsPerSecond.map(number)[at] ?? ''),
     ]),
   ],
   heap: ({ results }) => [

@@ -22,6 +22,12 @@ type PayloadRows = { row: string; cells: Series[] }[];
 type EmbeddedRow = { figure: string } & Record<'quorate' | 'overBullmq' | 'overBase', Series>;
 type HeapBytes = Record<'submitted' | 'charged', number>;
 export type SoakFigure = 'residentMiB' | 'heapMiB' | 'heapTotalMiB' | 'buffersMiB';
+type DensityCell = Record<'own' | 'overBase', Series>;
+export type DensityFigure =
+  | 'restCpuMsPerSecond'
+  | 'restMemoryMiB'
+  | 'restartCpuSeconds'
+  | 'deployCpuSeconds';
 type OverloadFigure = 'offered' | 'accepted' | 'completed' | 'elections' | 'nodesLost';
 
 interface Results {
@@ -55,6 +61,12 @@ interface Results {
   };
   'health-checks': {
     rows: ({ name: string } & Record<'healthy' | 'cpuMsPerSecond' | 'overBase', Series>)[];
+  };
+  density: { rows: ({ name: string } & Record<DensityFigure, DensityCell | null>)[] };
+  'density-growth': {
+    sides: string[];
+    real: { containers: number; cpuMsPerSecond: number[] }[];
+    virtual: { services: number; cpuMsPerSecond: number[] }[];
   };
   heap: { results: { case: string; own: HeapBytes; base: HeapBytes }[] };
   'payload-backlog': { phases: { name: string; peakMiB: number[] }[] };

@@ -11,6 +11,7 @@ export const createExecutor = (
   socket: string,
   worker: { readonly key: string; readonly start: string },
   onAdopted: ContainerExecutorOptions['onAdopted'] = () => {},
+  clock = systemClock,
 ): ContainerExecutor =>
   new ContainerExecutor({
     socket,
@@ -22,6 +23,6 @@ export const createExecutor = (
     isNeeded: () => true,
     onAdopted,
     onChange() {},
-    clock: systemClock,
+    clock,
     logger: silentLogger,
   });

@@ -2,6 +2,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
+import { systemClock } from '../../../src/shared/clock.js';
 import { findNamespaces } from '../../../src/worker/executors/docker/networks/namespaces.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { createExecutor } from '../../engine/executor.js';
@@ -20,7 +21,9 @@ const ON_DOCKER = {
 t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ hasLiveRestore: true });
   const source = temporary(t);
-  const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' });
+  let engineLagMs = 0;
+  const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + engineLagMs };
+  const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' }, () => {}, clock);
   t.teardown(() => executor.close(() => false).finally(() => engine.close()));
   await executor.open();
 
@@ -63,6 +66,20 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       result: { exitCode: 0, error: /^containerStopped: / },
     });
     t.match(await reloaded.attempt.done, { state: 'succeeded' });
+  });
+
+  await t.test("jobs end although the engine's clock is an hour behind", ON_DOCKER, async (t) => {
+    engineLagMs = 3_600_000;
+    t.teardown(() => {
+      engineLagMs = 0;
+    });
+    const good = await startJob('lag-good', 'true');
+    const stopped = await startJob('lag-stopped', EXITS_CLEANLY);
+    good.finish();
+    engine.docker('stop', stopped.id);
+    await waitFor('both outcomes', () => good.seen.hasEnded && stopped.seen.hasEnded);
+    t.match(await good.attempt.done, { state: 'succeeded' });
+    t.match(await stopped.attempt.done, { result: { error: /^containerStopped: / } });
   });
 
   await t.test('the engine knows the stop timeout, within limits for a job', async (t) => {

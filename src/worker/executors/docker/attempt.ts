@@ -49,7 +49,6 @@ import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { countMachineOomKills, findOomKill } from './oom-kills.js';
 import { applyPolicy } from './policy.js';
 import { checkCreated } from './preflight.js';
-import { watchProcessExit } from './process-exit.js';
 import { pullImage } from './pull.js';
 import { RestartWatch } from './restart-watch.js';
 import { copyFiles, fetchValueFile, openResultsFile, putFiles } from './results-archive.js';
@@ -287,7 +286,7 @@ export class ContainerAttempt implements RunningAttempt {
     const outage = new AbortController();
     const signal = AbortSignal.any([outage.signal, this.#watching.signal]);
     if (this.#hasStarted && !this.#exited)
-      void watchProcessExit(id, this.#context.clock, signal).then((hasExited) => {
+      void this.#context.exits.wait(id, signal).then((hasExited) => {
         if (hasExited) this.#onExit();
       });
     await reconnected;
@@ -386,13 +385,14 @@ export class ContainerAttempt implements RunningAttempt {
   /** Whether a job that seems to have succeeded has only obeyed somebody's `docker stop`. */
   async #wasStoppedFromOutside(
     id: string,
-    { ExitCode }: ContainerState,
+    { ExitCode, FinishedAt }: ContainerState,
     stopSignal: string | undefined,
   ): Promise<boolean> {
     const { docker, clock, stopMark } = this.#context;
     const isOwnStop = this.#stopReason !== null || stopMark !== null;
     if (ExitCode !== 0 || isOwnStop || this.#assignment.instance !== undefined) return false;
-    return docker.wasStopped(id, stopSignal, clock.wallMs()).catch((error: unknown) => {
+    const times = { wallMs: clock.wallMs(), exitedAt: Date.parse(FinishedAt) };
+    return docker.wasStopped(id, stopSignal, times).catch((error: unknown) => {
       // A proxy in front of the engine's socket may forbid the events, which must not fail the job.
       if (error instanceof DockerApiError) return false;
       throw error;

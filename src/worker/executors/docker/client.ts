@@ -173,6 +173,8 @@ export interface PullEvent {
 
 /** The default timeout. It is long, because removing a large container is slow on a slow disk. */
 const TIMEOUT_MS = 60_000;
+/** Docker records a signal after sending it, which may be this long after the container's exit. */
+const KILL_EVENT_DELAY_MS = 3000;
 /** The prefix of Podman's own API, which it serves on the same socket. */
 const LIBPOD = '/v4.0.0/libpod';
 /** Maps the states that only Podman has to Docker's states. */
@@ -621,8 +623,13 @@ export class DockerClient {
   /**
    * Whether somebody has stopped a container that has just exited, as with `docker stop`. Other
    * signals, such as a request to reload, do not count. `stopSignal` is that of the container.
+   * `wallMs` is the worker's time, and `exitedAt` is the time of the exit on the engine's clock.
    */
-  async wasStopped(id: string, stopSignal: string | undefined, wallMs: WallTime): Promise<boolean> {
+  async wasStopped(
+    id: string,
+    stopSignal: string | undefined,
+    { wallMs, exitedAt }: { readonly wallMs: WallTime; readonly exitedAt: WallTime },
+  ): Promise<boolean> {
     if (await this.isPodman()) {
       // Podman's events are complete only if the request lasts into the future, which would delay
       // every job (findings/podman-past-events.sh).
@@ -630,7 +637,10 @@ export class DockerClient {
       return State.StoppedByUser === true && (await this.events(id, wallMs)).includes('stop');
     }
     const signal = String(signalNumber(stopSignal || 'SIGTERM'));
-    const events = await this.#readEvents(id, Math.floor(wallMs) / 1000);
+    // An engine in a virtual machine, such as Docker Desktop, can be hours behind after a laptop has
+    // slept. That engine would not finish its response until its clock had reached the worker's time.
+    const until = exitedAt > 0 ? Math.min(wallMs, exitedAt + KILL_EVENT_DELAY_MS) : wallMs;
+    const events = await this.#readEvents(id, Math.floor(until) / 1000);
     return events.some(
       ({ Action, Actor }) => Action === 'kill' && Actor?.Attributes?.signal === signal,
     );

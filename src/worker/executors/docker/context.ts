@@ -6,6 +6,7 @@ import type { Watchdog } from '../watchdog.js';
 import type { DockerClient } from './client.js';
 import type { NetworkMembership } from './networks/networks.js';
 import type { ContainerPolicy } from './policy.js';
+import type { ExitWatch } from './process-exit.js';
 import type { PulledImages } from './pulled-images.js';
 import type { StopMark } from './stop-marks.js';
 
@@ -44,6 +45,7 @@ export interface AttemptContext {
   readonly execUser: UserIds | null;
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
+  readonly exits: ExitWatch;
   /** Resolves when the engine responds again. */
   waitForEngine(): Promise<void>;
   /** Whether the engine has failed to answer the executor's latest question. */

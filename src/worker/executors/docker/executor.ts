@@ -43,6 +43,7 @@ import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
 import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
+import { ExitWatch } from './process-exit.js';
 import { PulledImages } from './pulled-images.js';
 import { ContainerReaper } from './reaper.js';
 import { fetchValueFile } from './results-archive.js';
@@ -109,6 +110,7 @@ export class ContainerExecutor implements Executor {
   limitsMemory = true;
   readonly #options: ContainerExecutorOptions;
   readonly #docker: DockerClient;
+  readonly #exits: ExitWatch;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
   /** The volumes of instances here, beside which their files may lie. */
@@ -132,6 +134,7 @@ export class ContainerExecutor implements Executor {
 
   constructor(options: ContainerExecutorOptions) {
     this.#options = options;
+    this.#exits = new ExitWatch(options.clock);
     this.#docker = new DockerClient(options.socket);
     this.networks = new ApplicationNetworks(this.#docker, options.worker, options.logger);
     this.images = new PulledImages(this.#docker, options);
@@ -200,6 +203,7 @@ export class ContainerExecutor implements Executor {
       stopMark,
       isAdoptable: this.#outlivesWorker(assignment),
       isRestart: resources.instance?.isRestart === true,
+      exits: this.#exits,
       waitForEngine: () => this.#waitForEngine(),
       isEngineSilent: () => !this.available,
       probeEngine: () => this.#sweepWithin(SWEEP_SOON_MS),

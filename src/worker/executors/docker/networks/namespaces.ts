@@ -21,24 +21,36 @@ export interface NetworkNamespace {
 
 const read = (pid: string, name: string): string => tryReadFile(`/proc/${pid}/${name}`) ?? '';
 
+export interface FirstProcess {
+  readonly pid: string;
+  /** The text of /proc/PID/cgroup, which contains the id of the process's container. */
+  readonly cgroup: string;
+}
+
+/**
+ * Lists the first process of each PID namespace, because only the first process of a container
+ * lives as long as the container. PERF: reads a file for every process of the machine.
+ */
+export async function listFirstProcesses(): Promise<FirstProcess[]> {
+  const found: FirstProcess[] = [];
+  let count = 0;
+  for (const pid of await readdir('/proc').catch(() => [])) {
+    if (++count % BATCH_SIZE === 0) await sleep(systemClock, 0);
+    if (/^\d+$/.test(pid) && /^NSpid:.*\d\t1$/m.test(read(pid, 'status')))
+      found.push({ pid, cgroup: read(pid, 'cgroup') });
+  }
+  return found;
+}
+
 /**
  * Returns the namespaces of those containers whose processes the worker can see. The pid that the
  * engine reports could mean another process here, so they are found by their control groups.
  */
 export async function findNamespaces(ids: readonly string[]): Promise<NetworkNamespace[]> {
   if (ids.length === 0) return [];
-  const namespaces: NetworkNamespace[] = [];
-  let count = 0;
-  for (const pid of await readdir('/proc').catch(() => [])) {
-    if (++count % BATCH_SIZE === 0) await sleep(systemClock, 0);
-    // Only the first process of a container lives as long as the container.
-    if (!/^\d+$/.test(pid) || !/^NSpid:.*\d\t1$/m.test(read(pid, 'status'))) continue;
-    const cgroup = read(pid, 'cgroup');
-    if (!ids.some((id) => cgroup.includes(id))) continue;
-    const addresses = read(pid, 'net/fib_trie').match(LOCAL_ADDRESS) ?? [];
-    namespaces.push({ pid, addresses });
-  }
-  return namespaces;
+  return (await listFirstProcesses())
+    .filter(({ cgroup }) => ids.some((id) => cgroup.includes(id)))
+    .map(({ pid }) => ({ pid, addresses: read(pid, 'net/fib_trie').match(LOCAL_ADDRESS) ?? [] }));
 }
 
 /** Adds or deletes a further address. Rejects without root, `nsenter` or `ip`. */

@@ -1,0 +1,64 @@
+/** How a worker notices the exit of a container while the engine is down. */
+import { ExitWatch } from '../../../src/worker/executors/docker/process-exit.js';
+import t from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+
+/** `groups` has the control group of each pid. The test may change it, as processes come and go. */
+function createMachine(groups: Record<string, string>) {
+  const clock = new ManualClock();
+  const machine = { searches: 0, errorCode: null as string | null };
+  const watch = new ExitWatch(clock, {
+    async listFirstProcesses() {
+      machine.searches++;
+      return Object.entries(groups).map(([pid, cgroup]) => ({ pid, cgroup }));
+    },
+    readCgroup(pid) {
+      const code = machine.errorCode ?? (pid in groups ? null : 'ENOENT');
+      if (code !== null) throw Object.assign(new Error(code), { code });
+      return groups[pid] as string;
+    },
+  });
+  const exited: string[] = [];
+  const begin = (id: string): void =>
+    void watch.wait(id, new AbortController().signal).then((has) => has && exited.push(id));
+  const listExited = async (): Promise<string[]> => {
+    await new Promise(setImmediate);
+    await clock.advance(1000);
+    await new Promise(setImmediate);
+    return exited;
+  };
+  return { machine, begin, listExited };
+}
+
+t.test('the end of a sandbox inside a container is not the exit of the container', async (t) => {
+  const groups: Record<string, string> = { 10: '/docker/web', 20: '/docker/web' };
+  const { begin, listExited } = createMachine(groups);
+  begin('web');
+  delete groups[10];
+  t.same(await listExited(), []);
+  groups[20] = '/a-later-process';
+  t.same(await listExited(), ['web']);
+});
+
+t.test('neither an error nor an invisible process counts as an exit', async (t) => {
+  const { machine, begin, listExited } = createMachine({ 10: '/docker/web' });
+  machine.errorCode = 'EMFILE';
+  begin('web');
+  begin('invisible');
+  t.same(await listExited(), []);
+  machine.errorCode = 'ESRCH';
+  t.same(await listExited(), ['web']);
+});
+
+t.test(
+  'the containers of one outage share a search, and the next outage has its own',
+  async (t) => {
+    const { machine, begin, listExited } = createMachine({ 10: '/docker/web', 20: '/docker/db' });
+    begin('web');
+    begin('db');
+    await listExited();
+    t.equal(machine.searches, 1);
+    begin('web');
+    t.equal(machine.searches, 2);
+  },
+);

@@ -42,8 +42,8 @@ install_tools() {
   PATH=$PATH:$scratch/tools/bin
   install_from_conda_forge stores minio-server garage
   PATH=$PATH:$scratch/stores/bin
-  install_from_debian age=age
-  REQUIRED_TOOLS+=' minio garage age-keygen'
+  install_from_debian age=age sqlite3=sqlite3
+  REQUIRED_TOOLS+=' minio garage age-keygen sqlite3'
   install_from_conda_forge python python=3.13 django=6.0 ruff=0.16 mypy=1.20 pip uv sentry-sdk \
     sqlalchemy psycopg aiohttp gunicorn celery redis-py
   export TEST_PYTHON=$scratch/python/bin/python

@@ -165,6 +165,7 @@ const ONE_IMPORTER: Record<string, string> = {
   croner: 'src/manager/cron/next-run.ts',
   'temporal-polyfill': 'src/manager/cron/next-run.ts',
   '@aws-sdk/client-s3': 'src/backups/s3.ts',
+  '@aws-sdk/s3-request-presigner': 'src/backups/s3.ts',
   'age-encryption': 'src/backups/age-thread.ts',
   yaml: 'src/terminal/yaml.ts',
 };

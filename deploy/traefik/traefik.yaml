@@ -10,6 +10,9 @@
 # forwards to any manager that is ready.
 name: traefik
 secrets: [TOKEN, CA]
+# Let's Encrypt limits how often it issues a certificate, so the certificates are worth saving.
+volumes:
+  certificates: { backup: { every: 1d, live: true } }
 services:
   proxy:
     image: ${TRAEFIK_IMAGE:-traefik:v3.7.1}

@@ -23,7 +23,8 @@ services:
     files: [{ target: /start-db.sh, source: ./start-db.sh }]
     volumes: [{ name: db }]
     ports: [{ name: sql, static: 5432 }]
-    env: { PGDATABASE: postgres, PGUSER: bookshop, PGPASSWORD: { secret: DB_PASSWORD } }
+    # While a backup is being restored, the server has another port, so that no client reaches it.
+    env: { PGPORT: '${ports.sql}', PGDATABASE: postgres, PGUSER: bookshop, PGPASSWORD: { secret: DB_PASSWORD } }
     healthCheck: { run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_DB"'] }
     # After SIGTERM, PostgreSQL would wait until all clients have left.
     stopSignal: SIGINT
@@ -63,15 +64,9 @@ queues:
   order: { defaults: { maxAttempts: 20 } }
   default: { defaults: { maxAttempts: 20 } }
 
-schedules:
-  backup:
-    cron: 0 3 * * *
-    task:
-      run:
-        - sh
-        - -ec
-        - |
-          cd "$QUORATE_VOLUME_DUMPS"
-          pg_dump -h "$QUORATE_VOLUME_DB" -U bookshop --format custom --file unfinished postgres
-          mv unfinished "$(date +%F).dump"
-      volumes: [{ name: db, readOnly: true }, { name: dumps }]
+volumes:
+  db:
+    backup:
+      every: 1h
+      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" --format custom']
+      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" --dbname postgres --exit-on-error']

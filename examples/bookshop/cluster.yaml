@@ -1,11 +1,13 @@
 # The three machines of the bookshop. See README.md.
 package: ../quorate-0.8.0.tgz
 prepare: ./prepare.sh
+# Your bucket, for the backups of the cluster and of the database. For AWS, leave out the endpoint.
+backups:
+  to: s3://my-bucket/bookshop
+  endpoint: https://s3.example
 settings:
   allow: [exec]
   allowServiceExec: true
-  backupEvery: 1h
-  backupTo: /var/backups/quorate
 machines:
   m1: { ssh: root@one.example, address: 10.0.0.1, role: manager }
   n2:

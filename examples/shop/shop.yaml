@@ -11,6 +11,8 @@ services:
     env:
       PATH: &path ${SHOP_PATH:-/usr/lib/postgresql/15/bin:/usr/local/bin:/usr/bin:/bin}
       PGPASSWORD: { secret: SHOP_DB_PASSWORD }
+      # While a backup is being restored, the server has another port, so that no client reaches it.
+      PGPORT: ${ports.sql}
     healthCheck:
       run: [sh, -c, 'pg_isready -h "$QUORATE_VOLUME_DB" -U shop -d postgres']
     # A fast shutdown, which does not wait for clients. No proxy must notice it first.
@@ -87,19 +89,9 @@ queues:
   # The database is away for a moment in each update.
   sendReceipt: { defaults: { maxAttempts: 100, backoff: { delay: 1s, maxDelay: 5s } } }
 
-schedules:
-  dump:
-    cron: 0 3 * * *
-    task:
-      run:
-        type: exec
-        #> image: ${IMAGE}
-        #> user: ${IMAGE_USER}
-        argv:
-          - sh
-          - -c
-          - pg_dump -h "$QUORATE_VOLUME_DB" -U shop -f "$QUORATE_VOLUME_DUMPS/$(date +%F).sql" postgres
-        env: { PATH: *path }
-      volumes:
-        - { name: db, target: /var/lib/shop, readOnly: true }
-        - { name: dumps, target: /var/backups }
+volumes:
+  db:
+    backup:
+      every: 1h
+      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" -U shop --format custom postgres']
+      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" -U shop --dbname postgres --exit-on-error']

@@ -66,6 +66,7 @@ export async function inheritVolumes(
         .filter(
           (each) =>
             each.state === 'deleting' &&
+            !each.isReplaced &&
             !live.some(
               (node) => node.id === each.nodeId && node.volumes?.some(({ id }) => id === each.id),
             ),

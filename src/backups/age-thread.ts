@@ -1,11 +1,13 @@
 /** Encrypts or decrypts its standard input to its standard output. An error ends the thread. */
+
 import { once } from 'node:events';
+import { buffer } from 'node:stream/consumers';
 import { ReadableStream } from 'node:stream/web';
 import { workerData } from 'node:worker_threads';
 import { Decrypter, Encrypter } from 'age-encryption';
 import type { AgeJob } from './age.js';
 
-function transform(
+async function transform(
   job: AgeJob,
   input: ReadableStream<Uint8Array>,
 ): Promise<AsyncIterable<Uint8Array>> {
@@ -15,7 +17,11 @@ function transform(
     return encrypter.encrypt(input);
   }
   const decrypter = new Decrypter();
-  decrypter.addIdentity(job.identity);
+  if ('fileKey' in job)
+    decrypter.addIdentity({ unwrapFileKey: () => Buffer.from(job.fileKey, 'hex') });
+  else decrypter.addIdentity(job.identity);
+  if ('opensHeader' in job)
+    return ReadableStream.from([await decrypter.decryptHeader(await buffer(input))]);
   return decrypter.decrypt(input);
 }
 

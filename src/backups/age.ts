@@ -2,10 +2,16 @@
  * The age format (https://age-encryption.org/v1), as streams. The library's cipher is JavaScript that
  * needs about a second for 50 MiB, so each stream gets its own thread, and Raft is not delayed.
  */
+
+import { Readable } from 'node:stream';
+import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { startAgeThread } from './assets.js';
 
-export type AgeJob = { readonly recipient: string } | { readonly identity: string };
+export type AgeJob =
+  | { readonly recipient: string }
+  | { readonly identity: string; readonly opensHeader?: true }
+  | { readonly fileKey: string };
 
 /** The library has rejected its input, for example because the ciphertext was changed or cut off. */
 export class AgeError extends Error {
@@ -23,6 +29,19 @@ export const decrypt = (
   encrypted: AsyncIterable<Uint8Array>,
   identity: string,
 ): AsyncIterable<Uint8Array> => runInThread({ identity }, encrypted);
+
+/** Returns the key of one file in hex, given the file's header. Throws an AgeError. */
+export async function openFileKey(header: Uint8Array, identity: string): Promise<string> {
+  return (
+    await buffer(runInThread({ identity, opensHeader: true }, Readable.from([header])))
+  ).toString('hex');
+}
+
+/** Like `decrypt`, with the key from `openFileKey`, which opens no other file. */
+export const decryptWithFileKey = (
+  encrypted: AsyncIterable<Uint8Array>,
+  fileKey: string,
+): AsyncIterable<Uint8Array> => runInThread({ fileKey }, encrypted);
 
 /** The thread's standard streams have backpressure, so a slow reader also slows down `input`. */
 async function* runInThread(

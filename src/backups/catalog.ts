@@ -47,7 +47,7 @@ export function describeBackups(
 }
 
 export async function describeBackup(store: ObjectStore, ref: BackupRef): Promise<StoredBackup> {
-  const manifest = parseManifest(await readText(store, toKey(ref, 'json'), MAX_MANIFEST_BYTES));
+  const manifest = await readManifest(store, ref);
   if (manifest === null || manifest.id !== ref.id)
     return { ...ref, recipient: null, sha256: null, damage: 'its manifest is unreadable' };
   const { recipient, sha256, bytes } = manifest;
@@ -55,6 +55,13 @@ export async function describeBackup(store: ObjectStore, ref: BackupRef): Promis
     ref.bytes === null ? 'its data is missing' : `it has ${ref.bytes} bytes instead of ${bytes}`;
   return { ...ref, recipient, sha256, damage: ref.bytes === bytes ? null : fault };
 }
+
+/** Returns null if the manifest is missing or unreadable. */
+export const readManifest = async (
+  store: ObjectStore,
+  name: BackupName,
+): Promise<BackupManifest | null> =>
+  parseManifest(await readText(store, toKey(name, 'json'), MAX_MANIFEST_BYTES));
 
 function parseManifest(text: string | null): BackupManifest | null {
   try {

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { BackupName, StoredBackup } from '../model/backup.js';
-import { AgeError, decrypt } from './age.js';
+import { AgeError, decrypt, openFileKey } from './age.js';
 import { backupDamaged } from './errors.js';
 import { findKey, toAgeIdentity } from './keys.js';
 import { toKey } from './layout.js';
@@ -14,6 +14,40 @@ export async function* readEncrypted(
   const body = await store.get(toKey(backup, 'age'));
   if (body === null) throw backupDamaged(backup, 'its data is missing');
   yield* body;
+}
+
+const MAX_HEADER_BYTES = 16 << 10;
+
+/** Reads the age header of a backup, which ends with the line of its MAC. Throws backupDamaged. */
+export async function readHeader(store: ObjectStore, backup: StoredBackup): Promise<Buffer> {
+  let start = '';
+  for await (const chunk of readEncrypted(store, backup)) {
+    start += Buffer.from(chunk).toString('latin1');
+    const [header] = /^.*?\n--- \S+\n/s.exec(start.slice(0, MAX_HEADER_BYTES)) ?? [];
+    if (header !== undefined) return Buffer.from(header, 'latin1');
+    if (start.length > MAX_HEADER_BYTES) break;
+  }
+  throw backupDamaged(backup, 'it does not begin with an age header');
+}
+
+/** Returns the key of this one backup in hex. Throws recoveryKeyWrong or backupDamaged. */
+export async function openBackupKey(
+  backup: StoredBackup,
+  header: Uint8Array,
+  keys: readonly string[],
+): Promise<string> {
+  const identity = toAgeIdentity(
+    findKey(
+      backup,
+      keys.map((key) => key.trim()),
+    ),
+  );
+  try {
+    return await openFileKey(header, identity);
+  } catch (error) {
+    if (!(error instanceof AgeError)) throw error;
+    throw backupDamaged(backup, `its header cannot be decrypted (${error.message})`);
+  }
 }
 
 /** Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest. */

@@ -18,15 +18,15 @@ export type ObjectKind = 'age' | 'json' | 'upload';
 const KEY =
   /^([^/]+)\/(\d{1,15}\.[a-z0-9]+)\/(?:state|volumes\/([^/]+)\/([^/]+))\/((\d{8}T\d{6}Z)-(\d{1,15})-[a-z0-9]+)\.(age|json|upload)$/;
 
-/** The random part makes the name unique, so no object is ever overwritten. */
+/** The last part makes the name unique, so no object is ever overwritten. It is random unless it is given. */
 export function createBackupName(
   source: BackupSource,
   revision: number,
   nowMs: WallTime,
-  random: Random,
+  unique: Random | string,
 ): BackupName {
   const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
-  const id = `${time}-${revision}-${randomString(random, 6)}`;
+  const id = `${time}-${revision}-${typeof unique === 'string' ? unique : randomString(unique, 6)}`;
   return { id, source, createdAt: parseTime(time), revision };
 }
 

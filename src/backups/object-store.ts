@@ -36,6 +36,10 @@ export interface ObjectStore {
   ): Promise<void>;
   /** Discards the parts of all unfinished uploads to exactly this key. */
   abortUploads(key: string): Promise<void>;
+  /** Returns a URL to which anybody can PUT this one part for some minutes, with its Content-MD5. */
+  signPart(key: string, uploadId: string, number: number, md5: string): Promise<string>;
+  /** Returns a URL from which anybody can GET this object for some minutes. */
+  signDownload(key: string): Promise<string>;
   /** Closes the connections. */
   close(): void;
 }

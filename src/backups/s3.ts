@@ -12,6 +12,7 @@ import {
   type S3ClientConfig,
   UploadPartCommand,
 } from '@aws-sdk/client-s3';
+import { getSignedUrl } from '@aws-sdk/s3-request-presigner';
 import {
   formatStore,
   parseStoreUrl,
@@ -28,6 +29,8 @@ const CONNECT_TIMEOUT_MS = 10_000;
 const IDLE_TIMEOUT_MS = 60_000;
 /** A request also fails if it trickles for this long without a response. */
 const RESPONSE_TIMEOUT_MS = 600_000;
+/** A request with a presigned URL must begin within this time. */
+const URL_SECONDS = 900;
 
 /** A bucket of AWS S3, or of a store with the same API. */
 export class S3Store implements ObjectStore {
@@ -165,6 +168,25 @@ export class S3Store implements ObjectStore {
         await this.#client.send(abort, this.#sendOptions).catch(ignore('NoSuchUpload'));
       }
     });
+  }
+
+  signPart(key: string, uploadId: string, number: number, md5: string): Promise<string> {
+    const command = new UploadPartCommand({
+      ...this.#locate(key),
+      UploadId: uploadId,
+      PartNumber: number,
+      ContentMD5: md5,
+    });
+    return this.#call('write', () =>
+      getSignedUrl(this.#client, command, { expiresIn: URL_SECONDS }),
+    );
+  }
+
+  signDownload(key: string): Promise<string> {
+    const command = new GetObjectCommand(this.#locate(key));
+    return this.#call('read', () =>
+      getSignedUrl(this.#client, command, { expiresIn: URL_SECONDS }),
+    );
   }
 
   close(): void {

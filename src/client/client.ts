@@ -122,7 +122,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.workflows = new WorkflowsApi(caller);
     this.services = new ServicesApi(caller);
     this.applications = new ApplicationsApi(caller);
-    this.volumes = new VolumesApi(caller);
+    this.volumes = new VolumesApi(caller, (taskId) => this.waitFor(taskId));
     this.backups = new BackupsApi(caller);
     this.secrets = new SecretsApi(caller);
     this.channels = new ChannelsApi(caller);

@@ -40,6 +40,11 @@ export type {
   TaskView,
 } from '../protocol/schemas/tasks.js';
 export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
+export type {
+  RestorePlan,
+  VolumeBackupStatus,
+  VolumeDefinition,
+} from '../protocol/schemas/volume-backups.js';
 export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type {
   SubmittedWorkflow,
@@ -86,7 +91,7 @@ export type { SchedulesApi } from './resources/schedules.js';
 export type { SecretsApi } from './resources/secrets.js';
 export type { ServicesApi } from './resources/services.js';
 export type { TokensApi } from './resources/tokens.js';
-export type { VolumesApi } from './resources/volumes.js';
+export type { VolumesApi, VolumeTaskOptions } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
 export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
 export { toTaskId } from './task-id.js';

@@ -50,6 +50,8 @@ export const ALERT_KINDS = {
   backupOverdue: { level: 'bad', subject: null, isSent: true, next: 'backup store' },
   backupsNotDeleted: { level: 'warn', subject: null, isSent: false, next: 'backup store' },
   channelFailing: { level: 'bad', subject: 'channel', isSent: true, next: 'notify test SUBJECT' },
+  volumeBackupFailing: { level: 'warn', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
+  volumeBackupOverdue: { level: 'bad', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
   diskLow: { level: 'warn', subject: 'manager', isSent: true, next: 'managers' },
   snapshotTooLarge: { level: 'bad', subject: 'manager', isSent: true, next: 'managers' },
   disksFull: { level: 'bad', subject: null, isSent: true, next: 'managers' },

@@ -68,6 +68,8 @@ export interface BackupManifest extends BackupName {
   readonly format: 1;
   /** What the decrypted data is. `state` is the file that `quorate backup FILE` writes. */
   readonly content: string;
+  /** Only for a volume: the size of its archive or dump before the compression. */
+  readonly plainBytes?: number;
   /** The size and the SHA-256 (in hex) of the encrypted data. */
   readonly bytes: number;
   readonly sha256: string;

@@ -28,6 +28,7 @@ import type { ClusterSettings } from './settings.js';
 import type { ClusterTime, WallTime } from './time.js';
 import type { ClusterVersion } from './versions.js';
 import type { VolumeRef } from './volume.js';
+import type { DeclaredPolicy, LastBackup, RestorePart } from './volume-backup.js';
 
 /**
  * A change to the cluster, as it is written to the log. Each log entry holds one CommandBatch.
@@ -237,6 +238,28 @@ type CommandBody =
       readonly allowOutdated?: boolean;
     }
   | { readonly type: 'deleteVolume'; readonly id: string }
+  /** Submits a task that backs the volume up, unless the volume has such a task already. */
+  | { readonly type: 'backUpVolume'; readonly id: string }
+  /** The store has the backup that this attempt has made. */
+  | {
+      readonly type: 'recordVolumeBackup';
+      readonly id: string;
+      readonly epoch: Epoch;
+      readonly last: LastBackup;
+    }
+  /** Submits a task that restores `parts` on a node. `id` is the volume that the user has named. */
+  | {
+      readonly type: 'restoreVolume';
+      readonly id: string;
+      readonly nodeId: NodeId;
+      readonly parts: readonly RestorePart[];
+    }
+  | {
+      readonly type: 'advanceRestore';
+      readonly id: string;
+      readonly epoch: Epoch;
+      readonly phase: 'loading' | 'done';
+    }
   | {
       readonly type: 'setSecrets';
       readonly application: string;
@@ -354,6 +377,8 @@ interface ApplyManifest {
   readonly singleNode?: true;
   /** Whether the file may change a service with a volume that another unnamed file has applied. */
   readonly replace: boolean;
+  /** The volumes whose `backup` changes. Each of them is mounted by one of the parts. */
+  readonly backups?: readonly { readonly name: string; readonly policy: DeclaredPolicy }[];
   /** The ids of the secrets that the file declares. Each of these secrets must have a value. */
   readonly secrets?: readonly string[];
   readonly registries?: readonly RegistryChange[];

@@ -15,6 +15,7 @@ const STATES = {
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
   instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
+  backupTask: TASK_EVENTS,
   volume: ['creating', 'created', 'deleting', 'changed'],
   secret: ['set', 'reverted', 'changed', 'removed'],
   channel: ['set', 'muted', 'unmuted', 'changed', 'removed'],

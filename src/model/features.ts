@@ -12,6 +12,7 @@ export const FEATURES = {
   engineOptions: { release: '0.6.0', subject: 'the options of this container' },
   filePermissions: { release: '0.7.0', subject: 'the mode and owner of a file' },
   stopScope: { release: '0.6.0', subject: 'stopScope' },
+  volumeBackups: { release: '0.8.0', subject: 'backups of volumes' },
 } as const;
 export type Feature = keyof typeof FEATURES;
 
@@ -36,11 +37,12 @@ const NO_FEATURES: readonly Feature[] = [];
 
 export function listFeatures({
   run,
-  options: { secrets },
+  options: { secrets, kind },
 }: {
   readonly run: RunKind;
-  readonly options: { readonly secrets: readonly string[] };
+  readonly options: { readonly secrets: readonly string[]; readonly kind?: string };
 }): readonly Feature[] {
+  if (kind === 'backup') return ['volumeBackups'];
   let features = NO_FEATURES;
   if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
   if (findGrants(run) !== null) features = [...features, 'engineOptions'];

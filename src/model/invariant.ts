@@ -16,6 +16,12 @@ export function invariant(
   if (!condition) throw new InvariantError(rule, values);
 }
 
+/** Returns a value that the `rule` says must exist. Throws InvariantError if it does not. */
+export function must<Value>(value: Value | null | undefined, rule: string): Value {
+  invariant(value !== null && value !== undefined, rule);
+  return value;
+}
+
 /** Ends an exhaustive switch. */
 export function unreachable(value: never): never {
   throw new InvariantError('every variant has a branch', [JSON.stringify(value)]);

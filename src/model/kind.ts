@@ -1,13 +1,14 @@
 /**
  * What a task is. A job is work that somebody has submitted. A workflow, or an array, stands for its
  * members and runs nothing itself. An instance is one replica of a service. A rollout task prepares
- * a version of a service: it is a preflight, or its `beforeRollout`.
+ * a version of a service: it is a preflight, or its `beforeRollout`. A backup task backs up or
+ * restores a volume. The worker does that itself, so the task's `run` only describes the work.
  *
  * No other kind counts as a job (docs/decisions/workflows.md). Only jobs are in queues,
  * in counts of tasks and in the evidence about nodes, and a filter selects only jobs unless it names
  * a kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
  */
-export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout'] as const;
+export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout', 'backup'] as const;
 export type TaskKind = (typeof TASK_KINDS)[number];
 
 export const isJob = ({ kind }: { readonly kind: TaskKind }): boolean => kind === 'job';
@@ -48,6 +49,7 @@ export const EVENT_KINDS = {
   workflow: 'workflow',
   instance: 'instance',
   rollout: 'rollout',
+  backup: 'backupTask',
 } as const satisfies Record<TaskKind, string>;
 
 const TASK_EVENT_KINDS: ReadonlySet<string> = new Set(Object.values(EVENT_KINDS));

@@ -307,6 +307,7 @@ export type SharedOptions = Readonly<typeof shared> & KindOptions;
 type KindOptions =
   | { readonly kind: 'job'; readonly serviceId: string | null; readonly pinnedNodeId: null }
   | { readonly kind: 'workflow'; readonly serviceId: null; readonly pinnedNodeId: null }
+  | { readonly kind: 'backup'; readonly serviceId: null }
   | { readonly kind: 'instance' | 'rollout'; readonly serviceId: string };
 
 /** A submitted task with all defaults filled in. To change options, use `withOptions` (spec.ts). */

@@ -116,6 +116,8 @@ export const RULES = {
   suspensionKeepsError: { since: 2 },
   /** The texts of pending tasks count towards the limit of payloads (state/usage.ts). */
   textsCountAsPayloads: { since: 2 },
+  /** A file can declare the backups of volumes, and the commands that back up and restore exist. */
+  volumeBackups: { since: 5 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -37,6 +37,10 @@ export interface Volume extends VolumeRef {
    * data, and is never created again. deleting: its name is free, and its worker must remove it.
    */
   readonly state: 'creating' | 'created' | 'deleting';
+  /** Only with `deleting`: a restore has replaced it, so its worker must set its files aside. */
+  readonly isReplaced?: true;
+  /** A restore has filled its directory, so its worker must never create that directory empty. */
+  readonly isRestored?: true;
   /** A user has chosen its node, so the leader does not try another. */
   readonly isPinned: boolean;
   /** The application that owns it, if any. */
@@ -50,6 +54,8 @@ export interface VolumeChanges {
   readonly delete: readonly VolumeRef[];
   /** Volumes that other data has replaced. A worker of 0.7.0 ignores this, and keeps their files. */
   readonly setAside?: readonly VolumeRef[];
+  /** Volumes whose restored directories must now take their names. */
+  readonly install?: readonly VolumeRef[];
   /** Copies that were set aside, and that a user has now deleted. */
   readonly deleteCopies?: readonly VolumeRef[];
 }

@@ -37,6 +37,7 @@ export const API_ERRORS = {
   storeUnreachable: { status: 424, title: 'The store for backups does not respond' },
   storeAccessDenied: { status: 424, title: 'The store for backups does not allow this' },
   storeMisconfigured: { status: 424, title: 'A setting of the store for backups is wrong' },
+  volumeTaskFailed: { status: 424, title: 'The backup or restore of a volume has failed' },
   backupNotFound: { status: 404, title: 'There is no such backup' },
   backupAmbiguous: { status: 409, title: 'The store has backups of several clusters' },
   backupDamaged: { status: 422, title: 'The backup is damaged' },

@@ -22,6 +22,7 @@ import * as secrets from './schemas/secrets.js';
 import * as services from './schemas/services.js';
 import * as tasks from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
+import * as volumeBackups from './schemas/volume-backups.js';
 import * as volumes from './schemas/volumes.js';
 import * as waits from './schemas/waits.js';
 import * as workers from './schemas/workers.js';
@@ -383,6 +384,16 @@ const ROWS = {
     query: volumes.DeleteCopyQuerySchema,
     response: volumes.DeleteVolumeResponseSchema,
   },
+  listVolumeBackups: { response: volumeBackups.VolumeBackupsResponseSchema },
+  backUpVolume: { response: volumeBackups.VolumeTaskResponseSchema },
+  planVolumeRestore: {
+    query: volumeBackups.RestoreQuerySchema,
+    response: volumeBackups.RestorePlanSchema,
+  },
+  restoreVolume: {
+    body: volumeBackups.RestoreBodySchema,
+    response: volumeBackups.VolumeTaskResponseSchema,
+  },
   listEndpoints: { response: services.EndpointsResponseSchema },
   listServiceTargets: {
     query: services.ServiceTargetsQuerySchema,
@@ -444,6 +455,10 @@ const ROWS = {
       valuesFrom: Type.Optional(workers.HistoryIndex),
     }),
     response: workers.HistoryPageSchema,
+  },
+  takeVolumeStep: {
+    body: volumeBackups.VolumeStepBodySchema,
+    response: volumeBackups.VolumeStepResponseSchema,
   },
   leaveNode: { body: bySession, response: RevisionSchema },
   watchAssignments: { query: bySession, response: null },

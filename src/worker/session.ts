@@ -65,7 +65,7 @@ type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
 export interface SessionOptions {
   readonly nodeId: string;
   readonly getSpec: () => NodeSpec;
-  readonly volumes: Pick<Volumes, 'change' | 'generations' | 'originId'>;
+  readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned' | 'generations' | 'originId'>;
   /** null if the worker measures nothing. */
   readonly usage: UsageReporter | null;
   readonly connection: ConnectionPort;
@@ -635,6 +635,14 @@ export class WorkerSession {
     for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
     finishedEpochs.pruneThrough(update.revision);
     if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
+    if (update.type === 'set') {
+      const epochs = () => [
+        ...update.assignments.map(({ epoch }) => epoch),
+        ...(update.later ?? []),
+        ...attempts.epochs(),
+      ];
+      this.#options.volumes.removeAbandoned(epochs, update.volumes?.install);
+    }
     if (update.type === 'set') for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
   }
 

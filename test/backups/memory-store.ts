@@ -22,6 +22,8 @@ export function createMemoryStore(objects: Map<string, Uint8Array>): ObjectStore
     uploadPart: unsupported,
     completeUpload: unsupported,
     abortUploads: unsupported,
+    signPart: unsupported,
+    signDownload: unsupported,
     close() {},
   };
 }

@@ -241,6 +241,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The prefix holds the backups of several clusters',
     'Choose one of the clusters that the message lists, or name a backup by its id',
   ],
+  volumeTaskFailed: [
+    'api',
+    'The task that backs up or restores a volume has failed or was cancelled. No data was deleted',
+    'Read the log of the task with `quorate logs`, remove the cause, and repeat the command',
+  ],
   backupDamaged: ['api', 'The backup is truncated or corrupted', 'Use another backup'],
   recoveryKeyWrong: [
     'api',

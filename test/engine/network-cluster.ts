@@ -6,7 +6,11 @@ import type { Test } from '../exact-tap.js';
 import { NetworkNode } from './network-node.js';
 
 /** Starts one manager, and `count` nodes whose engines have their firewalls on. */
-export async function startNetworkCluster(t: Test, count: number, workerArgs: string[] = []) {
+export async function startNetworkCluster(
+  t: Test,
+  count: number,
+  workerArgs: string[] | ((node: NetworkNode) => string[]) = [],
+) {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { local } = cluster;
   const folder = temporary(t);
@@ -15,7 +19,7 @@ export async function startNetworkCluster(t: Test, count: number, workerArgs: st
       ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
       ...['--config', devNull, '--data-dir', join(folder, node.name), '--log-level', 'error'],
       ...['--slots', '20', '--exec-user', 'nobody'],
-      ...workerArgs,
+      ...(Array.isArray(workerArgs) ? workerArgs : workerArgs(node)),
     ]);
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start({ hasFirewall: true });

@@ -5,7 +5,7 @@ import { epoch, nodeId, taskId } from '../../src/model/ids.js';
 import { hasRule } from '../../src/model/versions.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
-import { submit } from '../unit/cluster/helpers.js';
+import { register, submit } from '../unit/cluster/helpers.js';
 import type { Draw } from './calls.js';
 
 type Propose<Type extends Command['type']> = (
@@ -16,6 +16,25 @@ type Propose<Type extends Command['type']> = (
 const CAS = [1, 2].map((seed) => createCa(new SimRandom(seed, 'ca'), 'test', 1.7e12, null));
 
 const pickToken = ({ access }: ClusterState, { one }: Draw) => one('none', ...access.tokens.keys());
+
+/** A worker with the volume `saved`, which declares backups. The prelude begins a task for that volume. */
+function beginVolumeTask(state: ClusterState, verb: 'backup' | 'restore') {
+  if (!hasRule(state, 'volumeBackups')) return null;
+  const [id, node] = ['saved', nodeId('keeper')];
+  const volume = { name: id, id: state.volumes.byName.get(id)?.id ?? 'first' };
+  const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
+  const backups = [{ name: id, policy: { everyMs: 60_000, keep: {}, isLive: true, commands: null } }];
+  const parts = [{ name: id, replacedId: volume.id, source: null }];
+  const earlier = state.volumes.backups.get(id)?.taskId;
+  const prelude: Command[] = [
+    ...(earlier ? [{ type: 'cancel', taskId: earlier, reason: '', force: true } as const] : []),
+    register(node, { volumes: [volume], capabilities }),
+    { type: 'applyManifest', application: '', parts: [], adopts: [], replace: false, backups },
+    verb === 'backup' ? { type: 'backUpVolume', id } : { type: 'restoreVolume', id, nodeId: node, parts },
+    { type: 'assign', pairs: [{ taskId: taskId(`${id}:${verb}:${state.queuedSeq + 1}`), nodeId: node }] },
+  ];
+  return { prelude, id, epoch: epoch(state.epoch + 1) };
+}
 
 /**
  * Commands that the test proposes itself, because their causes need TLS, peers, a restore or a long
@@ -115,6 +134,17 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
       backup: toStoredBackup(one('b1', 'b2')),
       startedAt: state.nowMs,
     };
+  },
+  recordVolumeBackup(state) {
+    const begun = beginVolumeTask(state, 'backup');
+    return begun && { ...begun, last: { id: 'b', createdAt: 1, bytes: 1, volumeId: 'first', store: STORE.to } };
+  },
+  advanceRestore(state, { one }) {
+    const begun = beginVolumeTask(state, 'restore');
+    if (begun === null) return null;
+    const { prelude, ...attempt } = begun;
+    const loading = { type: 'advanceRestore', ...attempt, phase: 'loading' } as const;
+    return { ...attempt, prelude: [...prelude, loading], phase: one('loading', 'done') };
   },
   deleteBackup: (state) => (hasRule(state, 'backupStore') ? { id: 'b1' } : null),
   note: (_, { one }) =>

@@ -184,7 +184,10 @@ export class Run implements Scene {
       for (const [position, command] of commands.entries()) {
         const outcome = outcomes[position] as Outcome;
         if (!('revision' in outcome) && outcome.code !== 'assigned') continue;
-        for (const { type } of [command, ...('parts' in command ? command.parts : [])])
+        for (const { type } of [
+          command,
+          ...(command.type === 'applyManifest' ? command.parts : []),
+        ])
           this.#coverage.commands.add(type);
         if (outcome.code === 'assigned' && outcome.epochs.includes(epoch(0))) continue;
         const { missingFields } = this.#coverage;

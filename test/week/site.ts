@@ -1,10 +1,13 @@
 /** The bookshop on its cluster: how it is set up by its README, and how the judge looks at it. */
+
 import { execFile } from 'node:child_process';
-import { copyFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import type { TaskView } from '../../src/client/index.js';
+import { createRecoveryKey } from '../../src/manager/keys/recovery-key.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
+import { startStore } from '../backups/stores.js';
 import { waitFor } from '../e2e/cluster.js';
 import {
   addImage,
@@ -55,7 +58,6 @@ function toMailTask(
   { id, run, attempts }: TaskView,
   emails: ReadonlyMap<string, string>,
 ): MailTask | null {
-  // The backup is in the same queue, and is a program.
   const { name = '', input } = run as { name?: string; input?: { args: string[] } };
   const [first = '', second = ''] = input?.args ?? [];
   // The names also show that the site uses its prefix.
@@ -89,6 +91,18 @@ export class Site {
       this.#startProxy(),
       cluster.run(getScript('Start the site').replace('https://pay.', 'http://pay.')),
     ]);
+    // The store ends with this process.
+    const { address, credentials } = await startStore({ teardown: () => {} }, 'minio', {
+      host: OUTSIDE,
+    });
+    const recoveryKey = createRecoveryKey();
+    writeFileSync(join(cluster.home, 'bookshop/recovery-key'), recoveryKey.text);
+    await cluster.client.ca.setRecoveryKey(recoveryKey.publicKey);
+    await cluster.client.backups.setStore({
+      ...address,
+      credentials,
+      recoveryKey: recoveryKey.text,
+    });
     // The judge has its own password, which is not rotated.
     await this.run(`quorate services exec bookshop.db -- sh -c 'psql -h "$QUORATE_VOLUME_DB" -v ON_ERROR_STOP=1' <<END
       create role judge login password 'judge' in role pg_read_all_data;
@@ -194,20 +208,11 @@ export class Site {
       });
   }
 
-  /** Runs the nightly backup now, and restores its file into another database. */
+  /** Makes a backup now, and loads its dump into another database. */
   async tryBackup(): Promise<Evidence['backup']> {
-    const { client, machines, home } = this.cluster;
     const [backUp = '', restore = ''] = getScripts('Back up');
     const startMs = performance.now();
-    const taskId = /bookshop\.backup\S+/.exec(await this.run(backUp))?.[0] ?? '';
-    const { state, nodeId } = await client.waitFor(taskId, { timeout: HANG_MS });
-    if (state !== 'succeeded') throw new Error(`the backup ${taskId} is ${state}`);
-    const lib = machines.getFolder(`10.0.0.${nodeId?.slice(1)}`, 'lib');
-    const folder = join(lib, `quorate/volumes/${nodeId}/bookshop.dumps/data`);
-    copyFileSync(
-      join(folder, readdirSync(folder).sort().at(-1) ?? ''),
-      join(home, 'bookshop/latest.dump'),
-    );
+    await this.run(backUp);
     await this.run(restore);
     return { startMs, orders: await this.readOrders('drill') };
   }

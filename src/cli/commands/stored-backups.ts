@@ -182,7 +182,7 @@ const formatSource = ({ source }: BackupRef): string =>
 const formatSummary = (backup: BackupRef): string =>
   `${backup.id} (${formatSource(backup)}, ${formatSize(backup.bytes ?? 0)}, made ${formatTime(backup.createdAt)})`;
 
-const formatBackups = (backups: readonly StoredBackup[]): string =>
+export const formatBackups = (backups: readonly StoredBackup[]): string =>
   formatItems(backups, [
     column('ID', ({ id }) => id),
     column('MADE', ({ createdAt }) => formatAge(createdAt)),

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
+import { formatBackupStatus } from '../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
 import { formatBytes, formatTime, printList, printResult } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
@@ -10,9 +11,11 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
+import { clusterNowMs } from '../lib/date.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { parseId } from '../lib/parse.js';
 import { column, formatFields, formatItems } from '../lib/table.js';
+import { backupCommand, backupsCommand, restoreCommand } from './volume-backups.js';
 
 export const command = (): Command =>
   createListCommand(
@@ -47,6 +50,9 @@ export const command = (): Command =>
         'accept a copy that may lack the latest data',
       ),
     )
+    .addCommand(backupCommand())
+    .addCommand(backupsCommand())
+    .addCommand(restoreCommand())
     .addCommand(
       createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
         .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
@@ -91,6 +97,7 @@ const formatVolumes = (volumes: readonly VolumeView[]): string =>
     column('NAME', ({ name }) => name),
     column('NODE', ({ nodeId }) => nodeId),
     column('STATE', ({ state }) => state),
+    column('LAST BACKUP', ({ backup }) => formatBackupStatus(backup, clusterNowMs())),
   ]);
 
 const formatCopies = (copies: readonly SetAsideView[]): string =>
@@ -106,12 +113,15 @@ const formatCopies = (copies: readonly SetAsideView[]): string =>
   )}`;
 
 function formatVolume(volume: VolumeView): string {
-  const { name, nodeId, state, problem, createdAt, usedBy = [] } = volume;
+  const { name, nodeId, state, problem, createdAt, backup, usedBy = [] } = volume;
   return formatFields([
     ['volume', name],
     ['node', nodeId],
     ['state', problem === null || state === 'creating' ? state : `${state}: ${problem}`],
     ['created', formatTime(createdAt)],
+    ['last backup', formatBackupStatus(backup, clusterNowMs())],
+    ...(backup?.error ? [['backup error', sanitize(backup.error)] as const] : []),
+    ...(backup?.taskId ? [['backup task', backup.taskId] as const] : []),
     ['used by', usedBy.join(', ') || 'nothing'],
   ]);
 }

@@ -1,14 +1,43 @@
-import { fromProblem } from '../../protocol/errors.js';
+import type { StoredBackup } from '../../model/backup.js';
+import { fromProblem, QuorateError } from '../../protocol/errors.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
+import type { RestorePlan, VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
 
+/** For the calls that wait for a task which backs up or restores volumes. */
+export interface VolumeTaskOptions {
+  /** Called with the id of the task, with which you can read the task's log or cancel the task. */
+  readonly onTask?: (taskId: string) => void;
+}
+
+/** How much longer than other calls a manager may take if it has to ask the store. */
+const STORE_WAIT = '15s';
+
+/** Opens the key of each backup in a plan. Throws recoveryKeyWrong or backupDamaged. */
+export async function toRestoreRequest(plan: RestorePlan, recoveryKeys: readonly string[]) {
+  const { openBackupKey } = await import('../../backups/download.js');
+  const volumes = [];
+  for (const { name, replaces, backup, header } of plan.volumes)
+    volumes.push({
+      name,
+      replacedId: replaces?.id ?? null,
+      backupId: backup?.id ?? null,
+      fileKey:
+        backup && (await openBackupKey(backup, Buffer.from(header ?? '', 'base64'), recoveryKeys)),
+    });
+  return { params: { id: volumes[0]?.name ?? '' }, body: { nodeId: plan.nodeId, volumes } };
+}
+
 /** `client.volumes`: named directories whose data outlives a task. */
 export class VolumesApi {
   readonly #caller: Caller;
+  readonly #waitFor: (taskId: string) => Promise<TaskView>;
 
-  constructor(caller: Caller) {
+  constructor(caller: Caller, waitFor: (taskId: string) => Promise<TaskView>) {
+    this.#waitFor = waitFor;
     this.#caller = caller;
   }
 
@@ -86,5 +115,92 @@ export class VolumesApi {
     const input = { params: { id: name }, query: { copy: id } };
     const { data, detail } = await this.#caller.request('deleteVolumeCopy', input);
     return { data, detail };
+  }
+
+  /**
+   * Backs a volume up now, in the way that its file declares, and resolves with the backup's id,
+   * time and size when the store has the backup. Needs the role execute.
+   *
+   * @throws QuorateError storeNotSet; volumeConflict if the volume declares no backups, is not ready,
+   * or is being restored; volumeTaskFailed if the task has failed.
+   */
+  async backup(
+    name: string,
+    options: VolumeTaskOptions = {},
+  ): Promise<NonNullable<VolumeBackupStatus['last']>> {
+    checkOptions('volumes.backup', options, { onTask: true });
+    const submit = () => this.#caller.request('backUpVolume', { params: { id: name } });
+    let task = await submit();
+    // A backup that is already running may lack what was written just before this call.
+    if (task.hasBegunEarlier) {
+      await this.#waitFor(task.taskId);
+      task = await submit();
+    }
+    await this.#follow(task.taskId, options);
+    const last = (await this.get(name)).backup?.last;
+    if (last == null)
+      throw new QuorateError(
+        'volumeTaskFailed',
+        `the store or the file of ${name} was changed during its backup`,
+      );
+    return last;
+  }
+
+  /**
+   * The backups of a volume, newest first. The list includes the backups of earlier volumes that had
+   * the same name, and the volume need not exist.
+   */
+  async listBackups(name: string): Promise<StoredBackup[]> {
+    const limits = this.#caller.limitsFor(STORE_WAIT);
+    return (await this.#caller.request('listVolumeBackups', { params: { id: name } }, limits))
+      .backups;
+  }
+
+  /**
+   * Checks whether a volume can be restored, and returns what `restore` would do. It changes nothing.
+   * By default, the newest backup is restored on the volume's own node. Needs the role execute.
+   *
+   * @throws QuorateError backupNotFound, backupDamaged; volumeConflict if the node lacks space or
+   * cannot run the volume's services.
+   */
+  planRestore(
+    name: string,
+    options: { readonly nodeId?: string; readonly backup?: string } = {},
+  ): Promise<RestorePlan> {
+    checkOptions('volumes.planRestore', options, { nodeId: true, backup: true });
+    const input = { params: { id: name }, query: options };
+    return this.#caller.request('planVolumeRestore', input, this.#caller.limitsFor(STORE_WAIT));
+  }
+
+  /**
+   * Carries out a plan from `planRestore`, and resolves when the volumes have their restored data.
+   * The plan's services are stopped meanwhile, and the old data is set aside. `recoveryKeys` never
+   * leave this process: the cluster gets only the keys of the plan's backups. Needs the role execute.
+   *
+   * @throws QuorateError recoveryKeyWrong; volumeConflict if the plan is outdated; volumeTaskFailed
+   * if the task has failed or was cancelled. No data is deleted in any of these cases.
+   */
+  async restore(
+    plan: RestorePlan,
+    options: VolumeTaskOptions & { readonly recoveryKeys: readonly string[] },
+  ): Promise<void> {
+    checkOptions('volumes.restore', options, { recoveryKeys: true, onTask: true });
+    const input = await toRestoreRequest(plan, options.recoveryKeys);
+    const { taskId } = await this.#caller.request(
+      'restoreVolume',
+      input,
+      this.#caller.limitsFor(STORE_WAIT),
+    );
+    await this.#follow(taskId, options);
+  }
+
+  async #follow(taskId: string, { onTask }: VolumeTaskOptions): Promise<void> {
+    onTask?.(taskId);
+    const { state, result } = await this.#waitFor(taskId);
+    if (state !== 'succeeded')
+      throw new QuorateError(
+        'volumeTaskFailed',
+        `task ${taskId} ${state === 'failed' ? 'has failed' : 'was cancelled'}: ${result?.error}. See quorate logs ${taskId}`,
+      );
   }
 }

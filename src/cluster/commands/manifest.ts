@@ -19,6 +19,7 @@ import {
 } from './schedules.js';
 import { checkSecrets, storeLogins } from './secrets.js';
 import { changeService, checkService, isServiceStored, storeService } from './services.js';
+import { storePolicies } from './volume-backups.js';
 
 type Manifest = CommandOf<'applyManifest'>;
 type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
@@ -49,6 +50,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
       if (volume && !volume.application) putVolume(context, { ...volume, application });
     }
   }
+  storePolicies(context, command);
   linkVersions(
     context,
     parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),

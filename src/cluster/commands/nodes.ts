@@ -7,7 +7,7 @@ import { toVolumeRef } from '../../model/volume.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
 import { survivesSilence } from '../queries/services.js';
-import { markNode, markNodeRemoved } from '../state/dirty-set.js';
+import { markNodeRemoved } from '../state/dirty-set.js';
 import { createNodeEntry } from '../state/entries.js';
 import { recountHandlers } from '../state/fit.js';
 import { rateDueAt } from '../state/health.js';
@@ -18,6 +18,7 @@ import type { ApplyContext, ClusterState, NodeEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
 import { applyDeclaredVolumes } from './declared-volumes.js';
 import { advanceRates, removeRates } from './health.js';
+import { markChanged } from './node-changes.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { type LossCause, loseTasks } from './quarantine.js';
 import { abandonAttempt, requestStop } from './tasks.js';
@@ -266,14 +267,6 @@ export function removeNode(
   markNodeRemoved(state, node);
   context.events.push({ type: 'nodeRemoved', nodeId: id });
   return { code: 'ok', revision: context.index };
-}
-
-export function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {
-  node.updatedAt = state.nowMs;
-  node.revision = index;
-  markNode(state, node);
-  state.health.candidates.clear();
-  events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });
 }
 
 /** A restored state knows only the predecessor of a worker that was restarted after the backup. */

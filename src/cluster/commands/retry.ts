@@ -446,6 +446,11 @@ function checkRetry(
   const { kind, serviceId } = finished.options;
   if (kind === 'instance')
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
+  if (kind === 'backup')
+    return rejected(
+      id,
+      'it has backed up or restored a volume: use quorate volumes backup or quorate volumes restore',
+    );
   if (serviceId !== null)
     return rejected(
       id,

@@ -598,7 +598,7 @@ function hasRoomOn({ services, nodes }: ClusterState, id: string, nodeId: NodeId
   return node !== undefined && canPlace(node, toInstanceSpec(service, getVersion(service)));
 }
 
-function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {
+export function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {
   const isTaken = (id: TaskId): boolean =>
     state.tasks.has(id) ||
     state.services.instances.has(id) ||

@@ -57,6 +57,12 @@ import { submit } from './submit.js';
 import { cancel, cancelUnlessStarted, expireLease, timeoutAttempt } from './tasks.js';
 import { updateTask } from './update-task.js';
 import { planVersion, setVersion } from './versions.js';
+import {
+  advanceRestore,
+  backUpVolume,
+  recordVolumeBackup,
+  restoreVolume,
+} from './volume-backups.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 
 /** All that the managers need to know about one type of command. */
@@ -208,6 +214,10 @@ const COMMANDS: {
   createVolume: { apply: createVolume, subject: byId('volume'), permit: checkVolume },
   moveVolume: { apply: moveVolume, subject: byId('volume'), permit: checkVolume },
   deleteVolume: { apply: deleteVolume, subject: byId('volume'), permit: checkVolume },
+  backUpVolume: { apply: backUpVolume, subject: byId('volume'), permit: checkVolume },
+  recordVolumeBackup: { apply: recordVolumeBackup, subject: byId('volume') },
+  restoreVolume: { apply: restoreVolume, subject: byId('volume'), permit: checkVolume },
+  advanceRestore: { apply: advanceRestore, subject: byId('volume') },
 
   setSecrets: {
     apply: setSecrets,

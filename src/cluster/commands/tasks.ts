@@ -57,6 +57,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import { checkSpace, mayOverdraw } from '../state/usage.js';
+import { onBackupTaskFinished } from './backup-tasks.js';
 import { haltGroup } from './halts.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
@@ -632,6 +633,7 @@ export function finishTask(
   removeEntry(context, task);
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
+  else if (task.options.kind === 'backup') onBackupTaskFinished(context, task);
   else if (isPreflight(task.options)) onPreflightFinished(context, task);
   else if (isBeforeRollout(task.options)) onBeforeRolloutFinished(context, task);
   const next = state.uniqueKeys.release(task, state.nowMs);

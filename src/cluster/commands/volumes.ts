@@ -1,5 +1,4 @@
 import type { CommandOf, Outcome } from '../../model/command.js';
-import type { NodeId } from '../../model/ids.js';
 import type { Restrictions } from '../../model/permissions.js';
 import { canSee, inScope } from '../../model/scope.js';
 import { generationOf, MAX_VOLUMES, type Volume } from '../../model/volume.js';
@@ -13,19 +12,23 @@ import {
   listVolumeUsers,
   mounts,
 } from '../queries/volumes.js';
-import type { ApplyContext, NodeEntry } from '../state/state.js';
+import type { ApplyContext, ClusterState, NodeEntry } from '../state/state.js';
 import { putVolume } from './declared-volumes.js';
-import { markChanged } from './nodes.js';
+import { updateNode } from './node-changes.js';
+import { cancel } from './tasks.js';
 
-const conflict = (id: string, reason: string): Outcome => ({ code: 'volumeConflict', id, reason });
+export const conflict = (id: string, reason: string): Outcome => ({
+  code: 'volumeConflict',
+  id,
+  reason,
+});
 
-/** Lets the scheduler and the node's worker see a change of its volumes. */
-function updateNode(context: ApplyContext, nodeId: NodeId): void {
-  const node = context.state.nodes.get(nodeId);
-  if (node === undefined) return;
-  context.state.volumes.updateNode(node);
-  markChanged(context, node);
-  context.placeable = true;
+/** Returns a rejection if a restore is about to replace the volume, and otherwise null. */
+export function checkNoRestore({ volumes }: ClusterState, name: string): Outcome | null {
+  const taskId = volumes.findRestoreTask(name);
+  return (
+    taskId && conflict(name, `it is being restored: wait for that, or run quorate cancel ${taskId}`)
+  );
 }
 
 /** Asks a node's worker for an empty volume. One that no worker has declared yet is given up. */
@@ -36,6 +39,8 @@ export function createVolume(
   const { state, index } = context;
   const { volumes, nowMs } = state;
   const existing = volumes.byName.get(name);
+  const restoring = checkNoRestore(state, name);
+  if (restoring !== null) return restoring;
   if (existing?.nodeId === nodeId) {
     // The leader may have chosen this node too, and would choose another if its worker is slow.
     if (isPinned && existing.state === 'creating') volumes.put({ ...existing, isPinned });
@@ -73,6 +78,8 @@ export function moveVolume(
   const node = state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.readyVolumes.includes(name)) return { code: 'ok', revision: index };
+  const restoring = checkNoRestore(state, name);
+  if (restoring !== null) return restoring;
   if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   const copy = inScope(node.queues, name) ? findCopy(state, node, name) : undefined;
   if (copy === undefined)
@@ -107,6 +114,8 @@ export function deleteVolume(
   const { state } = context;
   const volume = state.volumes.byName.get(id);
   if (volume === undefined) return { code: 'volumeNotFound', id };
+  const restoring = checkNoRestore(state, id);
+  if (restoring !== null) return restoring;
   const users = listVolumeUsers(state, id, scope).slice(0, 5);
   if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
   // A copy would become the volume at its worker's next registration, with outdated data.
@@ -118,12 +127,15 @@ export function deleteVolume(
     .sort();
   if (other !== undefined)
     return conflict(id, `node ${other} has a copy of it: first remove that directory, or the node`);
+  const taskId = state.volumes.backups.get(id)?.taskId;
+  state.volumes.removeBackups(id);
+  if (taskId) cancel(context, taskId, 'its volume was deleted');
   discard(context, volume);
   return { code: 'ok', revision: context.index };
 }
 
 /** The record stays until its worker has removed the directory, which would else be found again. */
-function discard(context: ApplyContext, volume: Volume): void {
+export function discard(context: ApplyContext, volume: Volume): void {
   const { volumes } = context.state;
   // Some nodes never return, so these records are limited too.
   if (volumes.byKey.size - volumes.byName.size >= MAX_VOLUMES) {
@@ -140,8 +152,22 @@ function discard(context: ApplyContext, volume: Volume): void {
  * The state of a new timeline may be older than a volume. So a name that it does not know may have
  * data on a node that is away, and so may a volume that it was still creating.
  */
-export function distrustVolumes({ state }: ApplyContext): void {
+export function distrustVolumes(context: ApplyContext): void {
+  const { state } = context;
   state.settings = { ...state.settings, autoCreateVolumes: false };
   for (const volume of [...state.volumes.byName.values()])
     if (volume.state === 'creating') state.volumes.remove(volume);
+  // A restore in this state has probably ended long ago, and must not replace the data once more.
+  const taskIds = [...state.volumes.backups.values()].flatMap(({ taskId }) => taskId ?? []);
+  for (const taskId of new Set(taskIds.sort()))
+    cancel(context, taskId, 'the cluster was restored', true);
+  // After a salvage, the state may name a task whose record is lost.
+  for (const record of [...state.volumes.backups.values()].sort((a, b) =>
+    a.name < b.name ? -1 : 1,
+  )) {
+    if (record.taskId === null) continue;
+    state.volumes.putBackups({ ...record, taskId: null, restore: null });
+    const nodeId = state.volumes.byName.get(record.name)?.nodeId;
+    if (nodeId !== undefined) updateNode(context, nodeId);
+  }
 }

@@ -73,20 +73,28 @@ export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {
  */
 export function mustSetAside({ volumes }: ClusterState, deleted: Volume): boolean {
   const successor = volumes.byName.get(deleted.name);
-  return successor !== undefined && successor.nodeId !== deleted.nodeId;
+  return deleted.isReplaced ?? (successor !== undefined && successor.nodeId !== deleted.nodeId);
 }
 
 /** What the node's worker must create, delete or set aside, or null. */
 export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeChanges | null {
   const own = state.volumes.listOn(nodeId);
-  if (own.every((each) => each.state === 'created')) return null;
+  const node = state.nodes.get(nodeId);
+  const isUninstalled = (volume: Volume): boolean =>
+    volume.isRestored === true &&
+    volume.state === 'created' &&
+    node !== undefined &&
+    !isHome(node, volume);
+  if (own.every((each) => each.state === 'created' && !isUninstalled(each))) return null;
   const select = (test: (volume: Volume) => boolean): VolumeRef[] =>
     own.filter(test).map(({ name, id }) => ({ name, id }));
   const setAside = select((each) => each.state === 'deleting' && mustSetAside(state, each));
+  const install = select(isUninstalled);
   return {
     create: select((each) => each.state === 'creating'),
     delete: select((each) => each.state === 'deleting' && !mustSetAside(state, each)),
     ...(setAside.length > 0 && { setAside }),
+    ...(install.length > 0 && { install }),
   };
 }
 
@@ -126,7 +134,7 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
     if (partsOf(task).some((part) => part.volumes?.includes(name)))
       add(canSee(scope, task), `schedule ${id}`);
   for (const { options, queue } of state.queues.volumeClasses)
-    if (mounts(options, name))
+    if (mounts(options, name) && options.kind !== 'backup')
       add(
         inScope(scope, queue),
         `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
@@ -145,15 +153,21 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
 export function findVolumeProblem(state: ClusterState, volume: Volume) {
   const { name, nodeId, state: phase } = volume;
   const node = state.nodes.get(nodeId);
+  const record = state.volumes.backups.get(name);
+  if (
+    record?.restore?.phase === 'loading' ||
+    (record?.restore && !node?.readyVolumes.includes(name))
+  )
+    return `volume ${name} is being restored: see quorate logs ${record.taskId}`;
   if (phase === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
   if (node?.state !== 'ready')
-    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, or move a copy of the volume (quorate volumes move)`;
+    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, ${record?.policy ? `restore its last backup (quorate volumes restore ${name} --node NODE), ` : ''}or move a copy of the volume (quorate volumes move)`;
   if (hasForeign(node, name)) return describeForeign(node, name);
   if (isHome(node, volume))
     return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
-  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
+  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, ${record?.policy ? `restore its last backup (quorate volumes restore ${name}), ` : ''}move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 
 /** Why no node has all these volumes ready, and what to do; or null. */

@@ -16,6 +16,7 @@ import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { createTask } from '../../model/spec.js';
 import type { OpenWait } from '../../model/stored-history.js';
 import type { Volume } from '../../model/volume.js';
+import type { VolumeBackups } from '../../model/volume-backup.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import { CodecError } from '../codec/bytes.js';
 import { pickFields } from '../codec/fields.js';
@@ -329,6 +330,13 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     load: ({ services }, instance) => services.putInstance(instance),
   }),
   SECRETS,
+  // These are loaded before the volumes, because a restore keeps a volume from being ready.
+  collection<VolumeBackups>({
+    prefix: 'vu',
+    dirty: ({ volumes }) => volumes.dirtyBackups,
+    entries: ({ volumes }) => volumes.backups,
+    load: ({ volumes }, record) => volumes.putBackups(record),
+  }),
   collection<Volume>({
     prefix: 'vv',
     dirty: ({ volumes }) => volumes.dirty,

@@ -345,7 +345,11 @@ export const NODE_CHECKS = [
     kind: 'spec',
     fails: ({ queues }, needed) => findOutOfScope(queues, needed) !== null,
   },
-  { code: 'capabilityMissing', kind: 'spec', fails: (node, { run }) => !hasCapability(node, run) },
+  {
+    code: 'capabilityMissing',
+    kind: 'spec',
+    fails: (node, { run, options }) => options.kind !== 'backup' && !hasCapability(node, run),
+  },
   {
     code: 'featureMissing',
     kind: 'spec',

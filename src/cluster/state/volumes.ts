@@ -1,5 +1,6 @@
-import type { NodeId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
+import type { VolumeBackups } from '../../model/volume-backup.js';
 import type { NodeEntry } from './entries.js';
 
 const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;
@@ -11,6 +12,24 @@ export class Volumes {
   readonly byName = new Map<string, Volume>();
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<string, Volume | null>();
+  /** The backups of each volume by its name, and the records of them to write or delete. */
+  readonly backups = new Map<string, VolumeBackups>();
+  readonly dirtyBackups = new Map<string, VolumeBackups | null>();
+
+  putBackups(record: VolumeBackups): void {
+    this.backups.set(record.name, record);
+    this.dirtyBackups.set(record.name, record);
+  }
+
+  removeBackups(name: string): void {
+    if (this.backups.delete(name)) this.dirtyBackups.set(name, null);
+  }
+
+  /** The task that is about to replace this volume, or null. */
+  findRestoreTask(name: string): TaskId | null {
+    const record = this.backups.get(name);
+    return record?.restore && record.restore.phase !== 'done' ? record.taskId : null;
+  }
 
   get(volume: VolumeRef): Volume | undefined {
     return this.byKey.get(toKey(volume));
@@ -42,6 +61,7 @@ export class Volumes {
       return (
         volume?.state === 'created' &&
         volume.nodeId === node.id &&
+        this.backups.get(volume.name)?.restore?.phase !== 'loading' &&
         generationOf(declared) >= generationOf(volume)
       );
     };

@@ -1,4 +1,5 @@
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import { formatBackupStatus } from '../../protocol/volume-text.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count } from '../text.js';
@@ -55,6 +56,11 @@ const listColumns = (showsNodes: boolean): Column<VolumeView>[] => [
     ),
   },
   nodeColumn(showsNodes),
+  {
+    title: 'Last backup',
+    isLabelled: true,
+    cell: ({ backup }) => formatBackupStatus(backup, Date.now()),
+  },
   {
     title: 'Used by',
     cellClass: 'full',

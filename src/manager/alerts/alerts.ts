@@ -32,6 +32,7 @@ import type { AlertSources } from './sources.js';
 import { computeSpreadAlerts } from './spread.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { listTrouble } from './trouble.js';
+import { computeVolumeBackupAlerts } from './volume-backups.js';
 import { computeWorkflowAlerts } from './workflows.js';
 
 export interface AlertOptions {
@@ -76,6 +77,7 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
     ...computeProxyAlerts(replica, scope),
     ...computeMemoryAlerts(replica, scope, maxNamed),
     ...computeSpreadAlerts(state, services, maxNamed),
+    ...computeVolumeBackupAlerts(replica, scope, maxNamed),
     ...computeImageVolumeAlerts(state, scope, nowMs, maxNamed),
     ...(hasReadyNode
       ? computeUnschedulableAlerts(state, scope)

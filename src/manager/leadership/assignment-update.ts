@@ -4,6 +4,7 @@ import { getApplication } from '../../cluster/queries/applications.js';
 import { getStepKey, readHistory } from '../../cluster/queries/history.js';
 import { declaresPrefetch } from '../../cluster/queries/prefetch.js';
 import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
+import { toAssignment } from '../../cluster/queries/views.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
 import type { Services } from '../../cluster/state/services.js';
@@ -20,9 +21,11 @@ import {
 } from '../../model/model.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
+import type { PayloadReader } from '../../model/payload.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../model/rate.js';
 import {
+  asRunning,
   getVersion,
   type Instance,
   type InstanceTemplate,
@@ -31,6 +34,7 @@ import {
   type RunConfig,
   type Service,
   type ServiceVersion,
+  toInstanceSpec,
 } from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 import { toVolumeRef, volumesOf } from '../../model/volume.js';
@@ -51,6 +55,8 @@ export function withContext(
   addPrefetch(given, spec, state);
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
+  if (spec.options.kind === 'backup')
+    return { ...assignment, volumeTask: spec.options.pinnedNodeId === null ? 'backup' : 'restore' };
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
@@ -209,6 +215,39 @@ function withInstance(
 export const getRolloutVersion = (service: Service, id: TaskId): ServiceVersion =>
   service.versions.find(({ hold }) => hold?.taskId === id) ??
   getVersion(service, service.preflights?.find(({ taskId }) => taskId === id)?.version);
+
+/**
+ * The instance of a service in which a restore loads dumps. The instance is part of the restore's
+ * attempt, so it has that attempt's id and epoch. The worker keeps it from being reached.
+ */
+export function toTemporaryInstance(
+  { state, readPayload }: { readonly state: ClusterState; readonly readPayload: PayloadReader },
+  restore: Task,
+  service: Service,
+): Assignment {
+  const version = getVersion(asRunning(service));
+  const { ports, healthCheck, task: template } = version.template;
+  const { status } = restore;
+  const task = { ...restore, ...toInstanceSpec(service, version), id: restore.id };
+  const { devices: _, leaseDuration: _lease, ...assignment } = toAssignment(task, readPayload);
+  return {
+    ...withSecrets(withVolumes(assignment, task, state), task, state, version.secrets),
+    ...(service.application && { application: service.application }),
+    stopTimeout: template.stopTimeout ?? TASK_OPTIONS.stopTimeout,
+    config: getRunConfig(state, version, status.nodeId),
+    isTemporary: true,
+    instance: {
+      service: service.id,
+      version: version.number,
+      ports,
+      healthCheck,
+      shutdownDelay: 0,
+      healthyDeadline: service.update.healthyDeadline,
+      staticPorts: state.services.listStaticPorts(),
+      imageDigest: version.imageDigest ?? findLocalImage(version, status.nodeId),
+    },
+  };
+}
 
 /** For a preflight, or a `beforeRollout` task. */
 function withRollout(assignment: Assignment, spec: Task, state: Reader['state']): Assignment {

@@ -42,6 +42,7 @@ import { serviceController } from './controllers/services.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { timeoutController } from './controllers/timeouts.js';
 import { versionController } from './controllers/version.js';
+import { volumeBackupController } from './controllers/volume-backups.js';
 import { volumeController } from './controllers/volumes.js';
 import { workflowController } from './controllers/workflows.js';
 import { HandlerHistory } from './handlers-seen.js';
@@ -77,6 +78,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   services: serviceController,
   preemption: preemptionController,
   volumes: volumeController,
+  'volume-backups': volumeBackupController,
   hosts: hostController,
   timeouts: timeoutController,
   exclusive: revocationController,

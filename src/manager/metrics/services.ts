@@ -4,6 +4,7 @@ import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
 import { toSummary } from '../api/handlers/services/views.js';
 import type { Replica } from '../replica/replica.js';
+import { summarizeVolumeBackups } from '../summaries/volume-backups.js';
 import { oncePerScrape } from './samples.js';
 
 /**
@@ -66,6 +67,29 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
         { volume: name },
         findVolumeProblem(replica.state, volume) === null ? 1 : 0,
       ]),
+  );
+  const readBackups = oncePerScrape(() =>
+    replica.leadership === null
+      ? []
+      : [...summarizeVolumeBackups(replica.state, replica.clusterMs())].filter(
+          ([, { state }]) => state !== 'off',
+        ),
+  );
+  gauge(
+    'volume_backup_timestamp_seconds',
+    'When the last good backup of a volume began; 0 if the volume declares backups and has none; on the leader only',
+    ['volume'],
+    () =>
+      readBackups().map(
+        ([volume, { last }]): Sample => [{ volume }, (last?.createdAt ?? 0) / 1000],
+      ),
+  );
+  gauge(
+    'volume_backup_overdue',
+    '1 if the backup of a volume is overdue, else 0; on the leader only',
+    ['volume'],
+    () =>
+      readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'overdue')]),
   );
   counter(
     'service_instance_failures_total',

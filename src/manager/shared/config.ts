@@ -166,6 +166,7 @@ export const CONTROLLER_NAMES = [
   'services',
   'preemption',
   'volumes',
+  'volume-backups',
   'hosts',
   'timeouts',
   'exclusive',

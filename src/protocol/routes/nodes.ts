@@ -75,6 +75,12 @@ export const nodeRoutes = {
     path: '/v1/nodes/:id/history',
     summary: "A worker reads the history of an attempt's task, a page at a time",
   },
+  takeVolumeStep: {
+    ...WORKER,
+    method: 'POST',
+    path: '/v1/nodes/:id/volume-steps',
+    summary: 'A worker takes the next step of an attempt that backs up or restores volumes',
+  },
   leaveNode: {
     ...WORKER,
     method: 'POST',

@@ -1,4 +1,4 @@
-import { EXECUTE, READ, type Route } from './route.js';
+import { EXECUTE, LEADER_READ, READ, type Route } from './route.js';
 
 export const volumeRoutes = {
   listVolumes: { ...READ, path: '/v1/volumes', summary: 'All volumes, sorted by name' },
@@ -33,5 +33,29 @@ export const volumeRoutes = {
     path: '/v1/volumes/:id/copies',
     summary:
       'Delete a copy of a volume that a node has set aside. The volume itself is not changed',
+  },
+  listVolumeBackups: {
+    ...LEADER_READ,
+    path: '/v1/volumes/:id/backups',
+    summary:
+      'List the backups of a volume, newest first. The list includes the backups of earlier volumes with the same name',
+  },
+  backUpVolume: {
+    ...EXECUTE,
+    method: 'POST',
+    path: '/v1/volumes/:id/backups',
+    summary: 'Submit a task that backs up a volume, unless the volume has such a task already',
+  },
+  planVolumeRestore: {
+    ...EXECUTE,
+    method: 'GET',
+    path: '/v1/volumes/:id/restore',
+    summary: 'Check whether a volume can be restored, and describe what the restore would do',
+  },
+  restoreVolume: {
+    ...EXECUTE,
+    method: 'POST',
+    path: '/v1/volumes/:id/restore',
+    summary: 'Submit a task that restores the volumes of a plan. The request is safe to repeat',
   },
 } as const satisfies Record<string, Route>;

@@ -17,6 +17,10 @@ const RetentionFields = {
   daily: Count(0, 'For how many days that have a backup one backup is kept. Default: 30'),
 };
 
+export const RetentionSchema = Type.Partial(Type.Object(RetentionFields), {
+  additionalProperties: false,
+});
+
 export const StoredBackupSchema = Type.Object({
   id: Type.String(),
   source: Type.Object({
@@ -81,7 +85,7 @@ export const SetBackupStoreBodySchema = Closed({
   endpoint: Type.Optional(Endpoint),
   region: Type.Optional(Region),
   every: Type.Optional(Duration('every', 'How often a backup is made. Default: 15m')),
-  keep: Type.Optional(Type.Partial(Type.Object(RetentionFields), { additionalProperties: false })),
+  keep: Type.Optional(RetentionSchema),
   credentials: Type.Optional(Credentials),
   recoveryPublicKey: Type.Optional({
     ...RecoveryKeyBodySchema.properties.publicKey,

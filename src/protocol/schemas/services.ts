@@ -1,6 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
-import { ID_PATTERN } from '../../model/ids.js';
+import { ID_PATTERN, VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../model/image-volumes.js';
 import { IMAGE_PIN_PATTERN } from '../../model/local-images.js';
 import { VARIABLE_PATTERN } from '../../model/options/run.js';
@@ -38,6 +38,7 @@ import { requestFields } from './options.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { ApplicationSecretName } from './secrets.js';
+import { VolumeDefinitionSchema } from './volume-backups.js';
 
 const MAX_PORTS = 16;
 const MAX_FILES = 32;
@@ -298,6 +299,7 @@ export const ManifestSchema = Optional(
       },
     ),
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
+    volumes: ByName(VOLUME_NAME_PATTERN, VolumeDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
   },
@@ -324,6 +326,7 @@ const Warnings = Type.Optional(
         'routeInvalid',
         'proxySilent',
         'memoryLimitUnenforced',
+        'backupStoreMissing',
       ]),
       text: Type.String(),
     }),
@@ -346,7 +349,10 @@ const ChangeSchema = Type.Object({
   warnings: Warnings,
   notes: Type.Optional(
     Type.Array(
-      Type.Object({ code: Type.Enum(['portPublic', 'tagNotChecked']), text: Type.String() }),
+      Type.Object({
+        code: Type.Enum(['portPublic', 'tagNotChecked', 'volumeNotBackedUp']),
+        text: Type.String(),
+      }),
       {
         description:
           'Notes about effects that you should know of, and may well have intended. Missing if there are none',

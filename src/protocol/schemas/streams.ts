@@ -127,6 +127,13 @@ const OptionalFields = {
   application: Type.String({
     description: "The application that the task's service or schedule belongs to",
   }),
+  volumeTask: Type.Enum(['backup', 'restore'], {
+    description:
+      'Set if the worker must back up or restore volumes instead of starting `run`. Only a worker with the feature `volumeBackups` gets such a task',
+  }),
+  isTemporary: Type.Boolean({
+    description: 'Set for the instance in which a restore loads a dump',
+  }),
   preflight: Type.Record(Type.String(), Type.Unknown(), {
     description:
       "Set if the task is a preflight. The worker must prepare and check the service's run, but never start it",

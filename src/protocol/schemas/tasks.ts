@@ -267,7 +267,7 @@ const PendingReasonSchema = Type.Unsafe<PendingReason | null>(
 
 const TaskKindSchema = Type.Enum(TASK_KINDS, {
   description:
-    "A `job` is work that was submitted. A `workflow` represents a whole workflow or array. An `instance` is a replica of a service. A `rollout` task is a service's preflight or `beforeRollout` task",
+    "A `job` is work that was submitted. A `workflow` represents a whole workflow or array. An `instance` is a replica of a service. A `rollout` task is a service's preflight or `beforeRollout` task. A `backup` task backs up or restores a volume",
 });
 export const KindFilterSchema = Type.Optional(
   Type.Enum(KIND_FILTERS, { description: 'Selects the tasks of this kind. Default: job' }),

@@ -2,6 +2,7 @@ import { type Static, Type } from 'typebox';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.js';
 import { Application, Closed, Id, Nullable } from './common.js';
+import { VolumeBackupStatusSchema } from './volume-backups.js';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),
@@ -78,9 +79,9 @@ export const VolumeViewSchema = Type.Object({
   name: Type.String(),
   application: Application,
   nodeId: Type.String({ description: "The node that has the volume's data" }),
-  state: Type.Enum(['creating', 'ready', 'unavailable', 'missing', 'outdated'], {
+  state: Type.Enum(['creating', 'ready', 'unavailable', 'missing', 'outdated', 'restoring'], {
     description:
-      'The state of the volume. It is `unavailable` if its node is lost, draining or removed, `missing` if the worker does not have the volume, and `outdated` if the worker has an older copy',
+      'The state of the volume. It is `unavailable` if its node is lost, draining or removed, `missing` if the worker does not have the volume, `outdated` if the worker has an older copy, and `restoring` while a restore is about to replace the volume',
   }),
   problem: Nullable(
     Type.String({
@@ -90,6 +91,8 @@ export const VolumeViewSchema = Type.Object({
   createdAt: Type.Number({
     description: 'When the volume was created, in milliseconds since 1970',
   }),
+  /** Missing if the volume's file says nothing about backups. */
+  backup: Type.Optional(VolumeBackupStatusSchema),
   usedBy: Type.Optional(
     Type.Array(Type.String(), {
       description:

@@ -383,6 +383,10 @@ export interface Assignment extends RunOptions {
   readonly application?: string;
   /** Missing unless it is an instance of a service. */
   readonly instance?: InstanceOptions;
+  /** If it is set, the worker ignores `run`, and backs up or restores volumes instead. */
+  readonly volumeTask?: 'backup' | 'restore';
+  /** The instance only serves to load a dump, so the next process of the worker must not adopt it. */
+  readonly isTemporary?: true;
   /** If it is set, the run must only be prepared and checked, and never started. */
   readonly preflight?: PreflightOptions;
   /** The digest that a preflight or `beforeRollout` uses instead of the image's tag. */

@@ -103,6 +103,7 @@ function listNew({ state, nowMs }: Context, { options }: Requirements): string[]
   const { byName } = state.volumes;
   const isNew = (name: string): boolean => {
     const volume = byName.get(name);
+    if (state.volumes.findRestoreTask(name) !== null) return false;
     if (volume === undefined) return byName.size < MAX_VOLUMES;
     return volume.state === 'creating' && !volume.isPinned && isLate(volume, nowMs);
   };

@@ -141,6 +141,8 @@ export interface StartedContainer {
   /** null if the image has no digest from its repository. */
   readonly imageDigest: string | null;
   readonly imageVolumes?: readonly string[];
+  /** The TCP ports that the image declares with EXPOSE. */
+  readonly exposedPorts?: readonly number[];
   /** The image's own check, or null. Failures within `startPeriod` (milliseconds) do not count. */
   readonly healthCheck: (HealthCheck & { readonly startPeriod: number }) | null;
 }

@@ -15,6 +15,7 @@ import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { withParents } from './directories.js';
 import { SetAsideCopies } from './set-aside.js';
+import { StagedVolumes } from './staged-volumes.js';
 import {
   checkListing,
   readGeneration,
@@ -62,6 +63,7 @@ const FILES_AT_CLOSE = 200_000;
  */
 export class VolumeDirectory implements VolumeStore {
   readonly copies: SetAsideCopies;
+  readonly staging: StagedVolumes;
   readonly #path: string;
   readonly #logger: Logger;
   readonly #clock: Clock;
@@ -82,6 +84,7 @@ export class VolumeDirectory implements VolumeStore {
     this.#clock = clock;
     this.#path = resolve(path);
     this.#logger = logger;
+    this.staging = new StagedVolumes(this.#path, removals);
     this.copies = new SetAsideCopies(this.#path, onMeasured);
     const mayBeInUse = (name: string): boolean =>
       isShared &&
@@ -152,14 +155,28 @@ export class VolumeDirectory implements VolumeStore {
     // The leader gives up a new volume if its worker is slow, and nothing has run on such a volume.
     if (readGeneration(directory) === 0 && fs.readdirSync(join(directory, 'data')).length === 0) {
       this.delete(volume);
-      return;
-    }
+    } else this.#moveAside(volume);
+  }
+
+  #moveAside(volume: VolumeRef): void {
     this.endListing(volume.name);
-    const path = this.copies.add(directory, volume);
+    const path = this.copies.add(join(this.#path, volume.name), volume);
     this.#logger.log(
       'warn',
       `volume ${volume.name} was replaced, so its old files are set aside in ${path}. They will stay there until you delete them: see quorate volumes`,
     );
+  }
+
+  /** Gives a restored directory the name of its volume. Does nothing if there is no such directory. */
+  install(volume: VolumeRef): void {
+    const staged = this.staging.find(volume);
+    if (staged === null) return;
+    const directory = join(this.#path, volume.name);
+    // The name may be taken by a copy from before a move, or by the remains of a damaged volume.
+    if (fs.existsSync(directory))
+      this.#moveAside({ name: volume.name, id: this.read(volume.name)?.id ?? 'unknown' });
+    fs.renameSync(staged, directory);
+    syncDirectorySync(this.#path);
   }
 
   deleteCopy(copy: VolumeRef): void {

@@ -30,6 +30,7 @@ import type {
 } from '../resources/attempt-resources.js';
 import type { Writer } from '../resources/directories.js';
 import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
+import { resolveRun } from '../resources/resolve-run.js';
 import type { ExecTarget } from './exec-session.js';
 import { watchHealth } from './health.js';
 import { type PortPool, waitUntilFree } from './ports.js';
@@ -42,8 +43,8 @@ export interface InstanceHost {
   readonly instances: Set<InstanceAttempt>;
   /** Where others reach this machine. */
   getAddress(): Promise<string>;
-  /** The IP address at which a container publishes this port, on a node with this address. */
-  getBindAddress(address: string, port: Port): Promise<string>;
+  /** The IP address at which a container publishes this port, on a node with this address, or null for none. */
+  getBindAddress(address: string, port: Port): Promise<string | null>;
   readonly clock: Clock;
 }
 
@@ -94,6 +95,8 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   readonly #writer: Writer;
   readonly #ports: Record<string, number> = {};
   #address = '';
+  /** What the current run was started with. */
+  #resources: AttemptResources | null = null;
   #run: RunningAttempt | null = null;
   /** Aborts at the end of the current run. null unless its program or container runs. */
   #running: AbortController | null = null;
@@ -142,6 +145,24 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   get execTarget(): ExecTarget | null {
     const start = this.#run?.startCommand?.bind(this.#run);
     return start && this.#running ? { start, ended: this.#running.signal } : null;
+  }
+
+  get isHealthy(): boolean {
+    return this.#health === 'healthy' && this.#running !== null && this.#stopReason === null;
+  }
+
+  get volumes(): NonNullable<Assignment['volumes']> {
+    return this.#launch.assignment.volumes ?? [];
+  }
+
+  get secrets(): AttemptResources['secrets'] {
+    return this.#launch.resources.secrets;
+  }
+
+  /** Fills references such as `${ports.db}` into a command, as for the command of a health check. */
+  fillReferences(argv: readonly string[]): string[] {
+    const { assignment, resources } = this.#launch;
+    return argv.map(resolveRun({}, assignment, this.#resources ?? resources, '').fill);
   }
 
   measure(): ReturnType<NonNullable<RunningAttempt['measure']>> {
@@ -282,6 +303,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
 
   #start(resources: AttemptResources): RunningAttempt {
     const { assignment, options, executor, hooks } = this.#launch;
+    this.#resources = resources;
     const isAdopted = this.#hasStarted && this.#restarts === 0;
     this.#activity = new AbortController();
     const { signal } = this.#activity;

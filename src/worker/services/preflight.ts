@@ -53,7 +53,7 @@ async function checkPorts({ preflight, run }: Assignment, host: InstanceHost, si
     const isPublished = run.type === 'container' && run.network !== 'host';
     const bound = isPublished ? await host.getBindAddress(address, port) : address;
     if (!host.ports.isInUse(port.static as number))
-      await waitUntilFree(port, bound, host.clock, signal);
+      await waitUntilFree(port, bound ?? address, host.clock, signal);
   }
 }
 

@@ -17,6 +17,8 @@ import { SecretMask } from '../executors/mask.js';
 import type { Secrets } from '../resources/secrets.js';
 import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import { startPreflight } from '../services/preflight.js';
+import type { VolumeTaskHost } from '../volumes/backups/context.js';
+import { createVolumeTaskExecutor } from '../volumes/backups/task.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempt } from './attempt.js';
 import { type HistoryOptions, RemoteHistory } from './history.js';
@@ -39,7 +41,7 @@ export interface LaunchOptions extends HistoryOptions {
   /** Returns null if this worker has no secrets. */
   readonly secrets: () => Pick<Secrets, 'read' | 'readFile'> | null;
   readonly instanceHost: InstanceHost;
-  readonly volumes: Pick<Volumes, 'wrap'>;
+  readonly volumes: Volumes;
 }
 
 const MAX_HEALTH_CHARS = 500;
@@ -50,7 +52,9 @@ export const executorFailure = ({ assignment }: Attempt, error: unknown): Execut
 /** Never throws. `ranMs` is how long the attempt has run under an earlier process. */
 export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions): RunningAttempt {
   const { type } = attempt.assignment.run;
-  const executor = attempt.reservation ?? options.executors[type];
+  const executor = attempt.assignment.volumeTask
+    ? createVolumeTaskExecutor(toVolumeTaskHost(options))
+    : (attempt.reservation ?? options.executors[type]);
   try {
     const secretsFailure = readSecrets(attempt, options);
     const hooks = createHooks(attempt, options);
@@ -80,6 +84,14 @@ export class StartingAttempt implements RunningAttempt {
     for (const request of this.#stops) run.stop(...request);
   }
 }
+
+const toVolumeTaskHost = (options: LaunchOptions): VolumeTaskHost => ({
+  volumes: options.volumes,
+  instanceHost: options.instanceHost,
+  leader: options.resultSource(),
+  findExecutor: ({ run }) => options.executors[run.type],
+  readSecrets: (assignment) => readValues({ assignment }, options),
+});
 
 export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHistory {
   attempt.history ??= new RemoteHistory(attempt.assignment, options);
@@ -158,7 +170,7 @@ function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome
 }
 
 /** An id has its value in the assignment, and a name in a file. Neither stands in for the other. */
-function readValues({ assignment }: Attempt, options: LaunchOptions) {
+function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: LaunchOptions) {
   const { secrets: entries = [], secretValues = {}, config, run } = assignment;
   const names = entries.filter((each) => !isSecretId(each));
   const source = options.secrets();

@@ -27,6 +27,7 @@ import {
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
+import type { StagedVolumes } from '../resources/staged-volumes.js';
 import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
 import {
   checkOwner,
@@ -240,7 +241,9 @@ export class Volumes {
       void this.#openDeferred?.().then(() => this.change(changes));
     const store = this.#store;
     if (store === null) return;
-    for (const { name } of this.#locks === null ? [] : changes.create)
+    for (const { name } of this.#locks === null
+      ? []
+      : [...changes.create, ...(changes.install ?? [])])
       this.#share.keeps.set(name, true);
     let hasFailed = false;
     for (const copy of changes.deleteCopies ?? [])
@@ -269,8 +272,59 @@ export class Volumes {
           const { message } = error as Error;
           this.#options.logger.log('error', `cannot ${action} volume ${volume.name}: ${message}`);
         }
+    for (const volume of changes.install ?? [])
+      try {
+        if (this.generations.hasWriter(volume.name)) hasFailed = true;
+        else if (store instanceof VolumeDirectory) store.install(volume);
+      } catch (error) {
+        hasFailed = true;
+        const { message } = error as Error;
+        this.#options.logger.log(
+          'error',
+          `cannot put the restored volume ${volume.name} in its place: ${message}`,
+        );
+      }
     // A registration brings the same changes again, so after a failure it waits for the next scan.
     this.#scan(hasFailed);
+  }
+
+  /** Where restores fill new directories. Rejects if this worker has no directory for volumes. */
+  async openStaging(): Promise<StagedVolumes> {
+    await this.#openDeferred?.();
+    if (this.#store instanceof VolumeDirectory) return this.#store.staging;
+    throw new Error('this worker keeps no volumes');
+  }
+
+  /**
+   * Removes what interrupted restores have left. Call this with a complete set of assignments:
+   * `epochs` are those of its attempts, and `install` are the volumes that restores have finished.
+   */
+  removeAbandoned(epochs: () => readonly number[], install: readonly VolumeRef[] = []): void {
+    if (!(this.#store instanceof VolumeDirectory)) return;
+    const { staging } = this.#store;
+    // In a shared directory, another process may be restoring a volume.
+    const isOwn = (epoch: number) => this.#locks === null || staging.ownEpochs.has(epoch);
+    try {
+      staging.remove((epoch) => isOwn(epoch) && !epochs().includes(epoch), install);
+    } catch (error) {
+      this.#options.logger.log(
+        'warn',
+        `cannot remove an unfinished restore: ${(error as Error).message}`,
+      );
+    }
+  }
+
+  get execUser(): ExecUser | null {
+    return this.#options.execUser;
+  }
+
+  has(volume: VolumeRef): boolean {
+    return this.#findOwn(volume) !== null;
+  }
+
+  /** The directory with the volume's data, or null if the volume is not here. */
+  findPath(volume: VolumeRef): string | null {
+    return this.has(volume) ? (this.#store?.find(volume) ?? null) : null;
   }
 
   /** What the disk has of this volume. null if it is not here, or belongs to another cluster. */
@@ -364,7 +418,8 @@ export class Volumes {
         await this.#waitForOrphans(written, signal, onWaiting);
       }
       const volumes = this.#locate(assignment);
-      const user = assignment.run.type === 'exec' ? this.#options.execUser : null;
+      const isProgram = assignment.run.type === 'exec' && assignment.volumeTask === undefined;
+      const user = isProgram ? this.#options.execUser : null;
       if (user !== null && typeof volumes !== 'string')
         for (const { path, readOnly } of volumes) {
           openTo(path, user);

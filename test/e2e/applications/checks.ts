@@ -29,7 +29,7 @@ export const listParts: ListParts = () => [
     what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover.',
     tier: 'nightly',
     command: runTests(['e2e/applications/shop.long']),
-    tools: [...DOCKER, 'traefik', 'postgres'],
+    tools: [...DOCKER, 'traefik', 'postgres', 'minio'],
     reads: ['pages'],
   },
 ];

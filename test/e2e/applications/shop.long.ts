@@ -3,6 +3,7 @@
  * all the time. None that was acknowledged may be lost, and no two servers may share the volume.
  * Jobs that never end wait for every free slot, so a replica that lost its room would stay down.
  */
+
 import { execFileSync, spawnSync } from 'node:child_process';
 import {
   chmodSync,
@@ -22,6 +23,7 @@ import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
+import { addStore } from '../backups/volume-setup.js';
 import { CLI, cli, TestCluster, temporary, waitFor } from '../cluster.js';
 import { readCommandLines } from '../traefik.js';
 
@@ -67,9 +69,7 @@ function toContainers(file: string): string {
     .map((path) => ({ source: path, target: path, readOnly: true }));
   return file
     .replace(/^( +)#> image.*$/gm, `$&\n$1mounts: ${JSON.stringify(mounts)}`)
-    .replaceAll('#> ', '')
-    .replace('type: exec', 'type: container')
-    .replace('argv:', 'command:');
+    .replaceAll('#> ', '');
 }
 
 async function writeSecrets(t: Test, cluster: TestCluster): Promise<string> {
@@ -371,20 +371,26 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   for (const id of acknowledged) await client.waitFor(`receipt-${id}`, { timeout: '3m' });
   t.strictSame(findMissing(query('select id from orders where receipt_sent_at is not null')), []);
 
-  const { taskId } = await client.schedules.run('shop.dump');
-  t.match(await client.waitFor(taskId, { timeout: '3m' }), { state: 'succeeded' });
   const files = readdirSync(volumes, { recursive: true, encoding: 'utf8' });
   const readAll = (pattern: RegExp): string[] =>
     files
       .filter((path) => pattern.test(path))
       .flatMap((path) => readFileSync(join(volumes, path), 'utf8').match(/\S+/g) ?? []);
-  t.strictSame(findMissing(readAll(/\d\.sql$/)), [], 'the dump has every order');
   const starts = readAll(/starts$/);
   t.strictSame([...new Set(starts)], ['alone'], 'two servers never run on the volume');
   t.ok(
     starts.length >= 5,
     'servers have started at first, and after two crashes, an update and a reboot',
   );
+
+  const { restoreArgs } = await addStore(t, cluster, 'minio');
+  await client.volumes.backup('shop.db');
+  t.match(await cluster.cli(...restoreArgs('shop.db')), { code: 0 });
+  await waitFor(
+    'the restored database',
+    async () => (await client.services.get('shop.db')).counts.healthy === 1,
+  );
+  t.strictSame(findMissing(query('select id from orders')), [], 'the backup has every order');
 }
 
 const skip =

@@ -1,4 +1,5 @@
 import { type ListParts, runTests } from '../../checks/part.js';
+import { DOCKER } from '../../checks/tools.js';
 
 export const listParts: ListParts = () => [
   {
@@ -15,5 +16,19 @@ export const listParts: ListParts = () => [
     command: runTests(['e2e/backups/guide.long']),
     tools: ['garage', 'age-keygen'],
     reads: ['pages'],
+  },
+  {
+    name: 'volumes-postgres',
+    what: 'PostgreSQL loses its machine under load, and one command restores it on another, in a container and as a program.',
+    tier: 'nightly',
+    command: runTests(['e2e/backups/postgres.long']),
+    tools: [...DOCKER, 'postgres', 'minio', 'sqlite3'],
+  },
+  {
+    name: 'volumes-kills',
+    what: 'The worker and the leader are killed in each phase of a backup and of a restore of a volume.',
+    tier: 'nightly',
+    command: runTests(['e2e/backups/volume-kills.long']),
+    tools: ['garage', 'sqlite3'],
   },
 ];

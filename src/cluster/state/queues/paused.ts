@@ -7,8 +7,11 @@ export const ALL_TASKS = '';
 export const ALL_SERVICES = ' ';
 
 /** The pause of the whole cluster that applies to this scheduling queue. */
-export const toClusterPause = (queue: string): string =>
-  queue.includes(' ') ? ALL_SERVICES : ALL_TASKS;
+export function toClusterPause(queue: string): string {
+  if (!queue.includes(' ')) return ALL_TASKS;
+  // A restored cluster gets its volumes back before it resumes. Nothing can pause such a queue.
+  return queue.startsWith('backup ') ? queue : ALL_SERVICES;
+}
 
 export const isPaused = (paused: ReadonlyMap<string, number>, queue: string): boolean =>
   paused.size > 0 && (paused.has(toClusterPause(queue)) || paused.has(queue));

@@ -89,6 +89,7 @@ const KIND_TITLES: { readonly [Name in KindFilter]: string } = {
   workflow: 'workflows and arrays',
   instance: 'instances of services',
   rollout: 'tasks of rollouts',
+  backup: 'backups of volumes',
   all: 'all',
 };
 const STATE_TITLES = {

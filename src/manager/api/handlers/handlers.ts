@@ -7,6 +7,8 @@ import type { ApiHandlers, CallContext } from '../api.js';
 import { auditHandlers } from './audit.js';
 import { backupHandlers } from './backups/backups.js';
 import { backupStoreHandlers } from './backups/store.js';
+import { volumeTaskHandlers } from './backups/volume-tasks.js';
+import { volumeBackupHandlers } from './backups/volumes.js';
 import { bulkHandlers } from './bulk/bulk.js';
 import { certificateHandlers } from './certificates.js';
 import { channelHandlers } from './channels.js';
@@ -47,6 +49,8 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...serviceHandlers(options),
     ...execHandlers(options),
     ...volumeHandlers(options),
+    ...volumeBackupHandlers(options),
+    ...volumeTaskHandlers(options),
     ...secretHandlers(options),
     ...channelHandlers(options),
     ...nodeHandlers(options),

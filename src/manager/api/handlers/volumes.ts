@@ -15,6 +15,7 @@ import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
 import { sleep } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
+import { summarizeVolumeBackups } from '../../summaries/volume-backups.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { volumeNotFound } from './errors.js';
@@ -43,19 +44,25 @@ function lacksCopy(
   return copy === undefined || (!allowOutdated && findCopyDefect(volume, copy) !== null);
 }
 
-function toVolumeView(state: ClusterState, volume: Volume): VolumeView {
+function toVolumeView(
+  state: ClusterState,
+  volume: Volume,
+  backup: VolumeView['backup'],
+): VolumeView {
   const { name, nodeId } = volume;
   const problem = findVolumeProblem(state, volume);
   const node = state.nodes.get(nodeId);
   const unusable =
     node?.state !== 'ready' ? 'unavailable' : isHome(node, volume) ? 'outdated' : 'missing';
+  const usual = volume.state === 'creating' ? 'creating' : problem === null ? 'ready' : unusable;
   return {
     name,
     ...(volume.application && { application: volume.application }),
     nodeId,
-    state: volume.state === 'creating' ? 'creating' : problem === null ? 'ready' : unusable,
+    state: state.volumes.findRestoreTask(name) === null ? usual : 'restoring',
     problem,
     createdAt: toWallTime(state.clockSegments, volume.createdAt),
+    ...(backup && { backup }),
   };
 }
 
@@ -81,7 +88,7 @@ function describeDeletion(
     return leadership.watches.get(nodeId) === undefined &&
       state.nodes.get(nodeId)?.state !== 'ready'
       ? pending(
-          `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead`,
+          `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead. To get the volume back from a backup, use quorate volumes restore ${volume.name} --node NODE`,
           true,
         )
       : pending(
@@ -111,7 +118,11 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
     const { state } = replica;
     const volume = state.volumes.byName.get(name);
     if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
-    return { ...toVolumeView(state, volume), usedBy: listVolumeUsers(state, name, caller?.queues) };
+    const backup = summarizeVolumeBackups(state, replica.clusterMs()).get(name);
+    return {
+      ...toVolumeView(state, volume, backup),
+      usedBy: listVolumeUsers(state, name, caller?.queues),
+    };
   };
 
   const waitForRemoval = async (volume: Deleted, untilMs: number): Promise<VolumeDeletion> => {
@@ -159,10 +170,11 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
     listVolumes: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const { state } = replica;
+      const backups = summarizeVolumeBackups(state, replica.clusterMs());
       const volumes = [...state.volumes.byName.values()]
         .filter(({ name }) => inScope(caller?.queues, name))
         .sort((a, b) => (a.name < b.name ? -1 : 1))
-        .map((volume) => toVolumeView(state, volume));
+        .map((volume) => toVolumeView(state, volume, backups.get(volume.name)));
       const setAside = listSetAsideCopies(state, caller?.queues);
       return { volumes, ...(setAside.length > 0 && { setAside }), revision: state.revision };
     },

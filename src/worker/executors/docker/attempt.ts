@@ -32,7 +32,13 @@ import { ContainerOutput, FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-ou
 import type { AttemptContext } from './context.js';
 import { buildCreateRequest } from './create-request.js';
 import { NETWORK_NOT_FOUND, toErrorOutcome } from './error-outcome.js';
-import { findDigest, findHealthCheck, listImageVolumes, pinImage } from './image.js';
+import {
+  findDigest,
+  findHealthCheck,
+  listExposedPorts,
+  listImageVolumes,
+  pinImage,
+} from './image.js';
 import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
 import { prepareMounts } from './mounts/image-mounts.js';
 import type { LateMounts } from './mounts/late-mounts.js';
@@ -535,6 +541,7 @@ export class ContainerAttempt implements RunningAttempt {
       setHealthy: (isHealthy) => network?.setHealthy(isHealthy ? address : null),
       imageDigest: findDigest(this.#run.image, image),
       imageVolumes: listImageVolumes(image),
+      exposedPorts: listExposedPorts(image),
       healthCheck: findHealthCheck(image),
     });
   }

@@ -119,6 +119,8 @@ export interface ImageDetails {
     readonly Shell?: readonly string[];
     /** The keys are the paths that the image declares with VOLUME. */
     readonly Volumes?: object | null;
+    /** The keys have the form `5432/tcp`. */
+    readonly ExposedPorts?: object | null;
     /** Durations are nanoseconds. 0 stands for the default. */
     readonly Healthcheck?: {
       readonly Test?: readonly string[];

@@ -263,7 +263,8 @@ export class ContainerExecutor implements Executor {
     if (this.available) this.#reaper?.close();
   }
 
-  #outlivesWorker({ instance, run, leaseDuration }: Assignment): boolean {
+  #outlivesWorker({ instance, run, leaseDuration, isTemporary }: Assignment): boolean {
+    if (isTemporary) return false;
     const isExclusive = leaseDuration !== undefined;
     return instance !== undefined && isAdoptable(run, isExclusive) && this.#options.worker.isStored;
   }
@@ -427,6 +428,8 @@ export class ContainerExecutor implements Executor {
       const resources = JSON.parse(Labels[RESOURCES] ?? '') as AttemptResources;
       // Its watchdog belongs to the earlier process, and will kill it.
       if (assignment.leaseDuration !== undefined) return null;
+      // The restore that was loading a dump in this container begins again.
+      if (assignment.isTemporary) return null;
       // With this name, the reaper of the earlier process does not remove it.
       const stopMark = await renameKeepingMark(this.#docker, Id, this.#containerName(assignment));
       const { Config, Image } = await this.#docker.inspect(Id);

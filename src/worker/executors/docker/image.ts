@@ -54,3 +54,9 @@ export const listImageVolumes = ({ Config }: ImageDetails): string[] =>
     .map((path) => posix.resolve('/', path).slice(0, MAX_IMAGE_VOLUME_CHARS))
     .sort()
     .slice(0, MAX_IMAGE_VOLUMES);
+
+/** The TCP ports of the image's EXPOSE lines. */
+export const listExposedPorts = ({ Config }: ImageDetails): number[] =>
+  Object.keys(Config?.ExposedPorts ?? {}).flatMap((key) =>
+    /^\d+(\/tcp)?$/.test(key) ? Number.parseInt(key, 10) : [],
+  );

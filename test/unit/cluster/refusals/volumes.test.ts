@@ -168,3 +168,53 @@ t.test('the volume of another cluster is not adopted, replaced or moved to', asy
   c.accepts(withCopy('n')).refuses(force('m'), conflict(/belongs to another cluster/));
   c.accepts(DELETE);
 });
+
+const restore = (node: string, replacedId: string | null): Command => ({
+  type: 'restoreVolume',
+  id: 'v',
+  nodeId: nodeId(node),
+  parts: [{ name: 'v', replacedId, source: null }],
+});
+const BACK_UP = { type: 'backUpVolume', id: 'v' } as const;
+
+t.test('only a ready volume that declares backups is backed up', async () => {
+  const c = new Story();
+  c.refuses(BACK_UP, { code: 'volumeNotFound', id: 'v' });
+  c.accepts(withCopy('n')).refuses(BACK_UP, conflict(/declares no backups/));
+  const backups = [
+    { name: 'v', policy: { everyMs: 1000, keep: {}, isLive: true, commands: null } },
+  ];
+  c.accepts({
+    type: 'applyManifest',
+    application: '',
+    parts: [],
+    adopts: [],
+    replace: false,
+    backups,
+  });
+  c.accepts(empty('n')).refuses(BACK_UP, conflict(/is missing on node n/));
+  const last = { id: 'b', createdAt: 1, bytes: 1, volumeId: '1', store: 's' };
+  c.refuses({ type: 'recordVolumeBackup', id: 'v', epoch: epoch(1), last }, conflict(/is over/));
+});
+
+t.test(
+  'a restore replaces only the volume that its user has seen, and nothing else may change that volume',
+  async () => {
+    const c = new Story();
+    const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
+    c.accepts(withCopy('m'), register('n', { volumes: [], capabilities }));
+    c.refuses(restore('gone', '1'), { code: 'nodeNotFound' });
+    for (const id of [null, '2'])
+      c.refuses(restore('n', id), conflict(/replaced after this restore was planned/));
+    c.accepts(restore('n', '1')).run(`v:restore:${c.state.queuedSeq}`);
+    for (const command of [restore('n', '1'), create('n'), move('n'), DELETE, BACK_UP])
+      c.refuses(command, conflict(/is being restored/));
+    const done = { type: 'advanceRestore', id: 'v', epoch: c.state.epoch, phase: 'done' } as const;
+    c.refuses(done, conflict(/have not been stopped/));
+    c.accepts({ ...done, phase: 'loading' }).refuses(
+      { ...done, epoch: epoch(done.epoch + 1) },
+      conflict(/is over/),
+    );
+    c.accepts(done, done);
+  },
+);

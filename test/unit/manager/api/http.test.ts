@@ -67,6 +67,11 @@ t.test(
         revertSecret: { version: 1 },
         createVolume: { nodeId: 'n' },
         moveVolume: { nodeId: 'n' },
+        restoreVolume: {
+          nodeId: 'n',
+          volumes: [{ name: 'v', replacedId: null, backupId: null, fileKey: null }],
+        },
+        takeVolumeStep: { task: 't', epoch: 1, step: { type: 'beginBackup' } },
         upsertQueue: { concurrency: 2 },
         updateQueue: { concurrency: null },
         registerNode: {

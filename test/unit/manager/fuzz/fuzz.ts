@@ -104,6 +104,10 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       watchAssignments: { params: { ...NODE }, query: { session } },
       listResults: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch() } },
       readHistory: { params: { ...NODE }, query: { task: taskId, epoch: getEpoch(), from: 0 } },
+      takeVolumeStep: {
+        params: { ...NODE },
+        body: { task: attempt().taskId, epoch: attempt().epoch, step: { type: 'beginBackup' } },
+      },
       renewLeases: { params: { ...NODE }, body: { attempts: [attempt()] } },
       reportNode: { params: { ...NODE }, body: { session, items } },
       leaveNode: { params: { ...NODE }, body: { session } },

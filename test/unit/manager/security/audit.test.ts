@@ -20,6 +20,7 @@ type Machine =
   | 'registerNode'
   | 'reportNode'
   | 'renewLeases'
+  | 'takeVolumeStep'
   | 'leaveNode'
   | 'joinCluster'
   | 'issueCertificate'
@@ -34,7 +35,9 @@ type Change = {
 }[JsonRoute];
 /** These need a worker with an instance, so unit/services/exec.test.ts checks their record. */
 type Exec = 'createExec' | 'continueExec';
-type ByPeople = Exclude<Change, Machine | Exec | 'createLogin' | 'deleteLogin'>;
+/** These need a store, so unit/services/volume-backups.test.ts checks their record. */
+type OfVolumes = 'backUpVolume' | 'restoreVolume';
+type ByPeople = Exclude<Change, Machine | Exec | OfVolumes | 'createLogin' | 'deleteLogin'>;
 
 interface Operation {
   readonly input: { readonly params?: unknown; readonly query?: unknown; readonly body?: unknown };

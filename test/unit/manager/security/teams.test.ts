@@ -192,6 +192,10 @@ t.test("no route shows or changes another team's work", async (t) => {
     revertSecret: { version: 1 },
     createVolume: { nodeId: 'n' },
     moveVolume: { nodeId: 'n' },
+    restoreVolume: {
+      nodeId: 'n',
+      volumes: [{ name: 'v', replacedId: null, backupId: null, fileKey: null }],
+    },
     cancelTasks: { filter: { ids: [id] } },
     retryTasks: { filter: { ids: [id] } },
     purgeTasks: { olderThan: 0 },

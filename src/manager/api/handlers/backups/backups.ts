@@ -21,35 +21,40 @@ import { requireDuration } from '../task-options.js';
 const STORE_MS = 9000;
 const POLL_MS = 50;
 
+/** Runs `work` with the cluster's store, and gives up before a follower would. */
+export async function withStore<Result>(
+  options: HandlersOptions,
+  work: (store: ObjectStore) => Promise<Result>,
+): Promise<Result> {
+  const { replica, clock } = options;
+  await replica.read();
+  const controller = new AbortController();
+  const store = await openClusterStore(
+    replica.state,
+    { signal: controller.signal },
+    options.openStore,
+  );
+  const silence = `${store.name} did not respond within ${STORE_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
+  const timer = clock.after(STORE_MS, () =>
+    controller.abort(new QuorateError('storeUnreachable', silence)),
+  );
+  try {
+    return await work(store);
+  } finally {
+    timer.cancel();
+    store.close();
+  }
+}
+
 export function backupHandlers(options: HandlersOptions) {
   const { replica, clock, storeBackups } = options;
-
-  const withStore = async <Result>(
-    work: (store: ObjectStore) => Promise<Result>,
-  ): Promise<Result> => {
-    await replica.read();
-    const controller = new AbortController();
-    const store = await openClusterStore(
-      replica.state,
-      { signal: controller.signal },
-      options.openStore,
-    );
-    const silence = `${store.name} did not respond within ${STORE_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
-    const timer = clock.after(STORE_MS, () =>
-      controller.abort(new QuorateError('storeUnreachable', silence)),
-    );
-    try {
-      return await work(store);
-    } finally {
-      timer.cancel();
-      store.close();
-    }
-  };
 
   return implement({
     getBackup: async ({ query: { id } }, { signal }) => {
       if (id === undefined) return createBackup(options);
-      const ref = await withStore(async (store) => chooseBackup(await listBackups(store), { id }));
+      const ref = await withStore(options, async (store) =>
+        chooseBackup(await listBackups(store), { id }),
+      );
       return (async function* () {
         const store = await openClusterStore(replica.state, { signal }, options.openStore);
         try {
@@ -78,7 +83,7 @@ export function backupHandlers(options: HandlersOptions) {
     },
 
     listBackups: ({ query: { id, limit = DEFAULT_PAGE_SIZE, cursor } }) =>
-      withStore(async (store) => {
+      withStore(options, async (store) => {
         const afterId = parseCursor(replica, cursor);
         const all = (await listBackups(store)).filter((ref) => id === undefined || ref.id === id);
         const start = all.findIndex((ref) => ref.id === afterId) + 1;
@@ -96,7 +101,7 @@ export function backupHandlers(options: HandlersOptions) {
       }),
 
     deleteBackup: async ({ params: { id } }, { caller }) => {
-      await withStore(async (store) => {
+      await withStore(options, async (store) => {
         const ref = chooseBackup(await listBackups(store), { id });
         if (listOrigins(replica.state).includes(ref.source.clusterId)) throw originIsProtected();
         await deleteBackup(store, ref);
@@ -108,7 +113,7 @@ export function backupHandlers(options: HandlersOptions) {
   });
 }
 
-const originIsProtected = (): QuorateError =>
+export const originIsProtected = (): QuorateError =>
   new QuorateError(
     'storeAccessDenied',
     'this cluster is an independent copy, so it never adds to or deletes from the backups of the original cluster. To back up the copy, give it a store with another prefix',

@@ -78,6 +78,7 @@ import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { withRouteWarnings } from './routes.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
 import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
+import { VolumePolicies } from './volume-policies.js';
 import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];
@@ -110,6 +111,13 @@ export async function applyManifest(
   const registries = planRegistries(replica.state, manifest, query.prune === 'true', caller);
   const all = await planItems(options, manifest, query, names, secrets, caller);
   const items = all.filter(({ change }) => change.action !== 'keep');
+  const policies = new VolumePolicies(
+    replica.state,
+    manifest,
+    items.map((item) => item.command),
+    names,
+    caller,
+  );
   const command: CommandOf<'applyManifest'> = {
     type: 'applyManifest',
     application,
@@ -117,6 +125,7 @@ export async function applyManifest(
     adopts: [...names.adopts],
     ...(manifest.singleNode && { singleNode: true }),
     replace: query.replace === 'true',
+    ...(policies.updates.length > 0 && { backups: policies.updates }),
     ...(secrets.ids.length > 0 && { secrets: secrets.ids }),
     ...(registries.updates.length > 0 && { registries: registries.updates }),
     ...(caller?.queues && { scope: caller.queues }),
@@ -140,7 +149,7 @@ export async function applyManifest(
       `body: its definitions have about ${bytes} bytes, and at most ${MAX_MANIFEST_BYTES} are allowed: split it`,
     );
   const written = listWrittenVolumes(items);
-  const changes = [
+  const changes = policies.describe([
     ...registries.changes,
     ...withSingleNode(
       replica.state,
@@ -157,7 +166,7 @@ export async function applyManifest(
       ),
     ),
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
-  ];
+  ]);
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
   // A held version waits for the dependencies in the file that last applied it. So the file must be
   // stored even if nothing else has changed.

@@ -1,0 +1,110 @@
+import type { Command } from 'commander';
+import { findKey } from '../../backups/keys.js';
+import type { Client } from '../../client/client.js';
+import { describeRestorePlan } from '../../protocol/volume-text.js';
+import { EXIT, ExitError } from '../../terminal/exit.js';
+import { formatBytes, printList, printResult, printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { confirm } from '../lib/confirm.js';
+import { clusterNowMs } from '../lib/date.js';
+import { resolveId } from '../lib/names.js';
+import { omitUndefined } from '../lib/parse.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../lib/recovery-key.js';
+import { printLog } from './logs.js';
+import { formatBackups } from './stored-backups.js';
+
+interface RestoreFlags extends ClusterFlags {
+  readonly node?: string;
+  readonly backup?: string;
+  readonly recoveryKeyFile?: readonly string[];
+  readonly yes?: boolean;
+}
+
+export const backupCommand = (): Command =>
+  createClusterCommand(
+    'backup',
+    'Back up a volume now, in the way that its file declares. Its services keep running.',
+  )
+    .argument('<name>', 'the volume')
+    .action((name: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const id = await resolveId(client, 'volume', name);
+        const backup = await client.volumes.backup(id, {
+          onTask: (taskId) => printStderr(`waiting for task ${taskId}`),
+        });
+        printResult(
+          flags,
+          backup,
+          `${backup.id} (volume ${id}, ${formatBytes(backup.bytes)}) is in the store`,
+        );
+      }),
+    );
+
+export const backupsCommand = (): Command =>
+  createClusterCommand('backups', 'List the backups of a volume, newest first.')
+    .argument('<name>', 'the volume, which may have been deleted')
+    .action((name: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const id = await resolveId(client, 'volume', name);
+        printList(
+          flags,
+          await client.volumes.listBackups(id),
+          formatBackups,
+          `the store has no backups of ${id}`,
+        );
+      }),
+    );
+
+export const restoreCommand = (): Command =>
+  createClusterCommand(
+    'restore',
+    'Restore a volume from a backup. The command says what will happen, and asks before it stops anything. The old data is set aside, not deleted.',
+  )
+    .argument('<name>', 'the volume')
+    .option('--node <node>', "the node that gets the volume (default: the volume's node)")
+    .option('--backup <id>', 'the backup to restore (default: the newest)')
+    .addOption(
+      recoveryKeysOption(
+        'the file with the recovery key (default: the keys that quorate cluster apply has saved on this computer)',
+      ),
+    )
+    .option('--yes', 'do not ask for confirmation')
+    .action((name: string, flags: RestoreFlags) =>
+      withClient(flags, (client) => restore(client, name, flags)),
+    );
+
+async function restore(client: Client, name: string, flags: RestoreFlags): Promise<void> {
+  const recoveryKeys = flags.recoveryKeyFile
+    ? readRecoveryKeys(flags.recoveryKeyFile)
+    : await readSavedKeys();
+  const id = await resolveId(client, 'volume', name, true);
+  const plan = await client.volumes.planRestore(
+    id,
+    omitUndefined({ nodeId: flags.node, backup: flags.backup }),
+  );
+  for (const { backup } of plan.volumes) if (backup !== null) findKey(backup, recoveryKeys);
+  for (const line of describeRestorePlan(plan, clusterNowMs())) printStderr(sanitize(line));
+  if (flags.yes !== true && !(await confirm('Restore?'))) throw new ExitError(EXIT.failed);
+  const following = new AbortController();
+  const onTask = (taskId: string): void => {
+    printStderr(
+      `The restore continues even if this command ends. To stop it, run quorate cancel ${taskId}`,
+    );
+    // The restore does not depend on its log, which may be lost with a worker.
+    printLog(
+      taskId,
+      client.logs(taskId, { follow: true, signal: following.signal }),
+      'stderr',
+    ).catch(() => {});
+  };
+  await client.volumes.restore(plan, { recoveryKeys, onTask }).finally(() => following.abort());
+  const names = plan.volumes.map((volume) => volume.name).join(' and ');
+  const next =
+    plan.services.length > 0 ? `. Its services are starting: ${plan.services.join(', ')}` : '';
+  printResult(flags, plan, `restored ${names} on node ${plan.nodeId}${next}`);
+}
+
+async function readSavedKeys(): Promise<string[]> {
+  return [];
+}

@@ -1,0 +1,295 @@
+/*
+ * The steps that a worker takes to back up or restore volumes (cluster/commands/volume-backups.ts).
+ * Only the leader has the store's credentials. A worker gets presigned URLs for the parts of the one
+ * object that its attempt writes, or for the objects that its attempt restores. Every step can be
+ * repeated, also with another leader.
+ */
+
+import { toRecipient } from '../../../../backups/keys.js';
+import { createBackupName, toKey } from '../../../../backups/layout.js';
+import type { ObjectStore } from '../../../../backups/object-store.js';
+import { prune } from '../../../../backups/retention.js';
+import { beginUpload, writeManifest } from '../../../../backups/upload.js';
+import {
+  listAttemptsOn,
+  listServicesOn,
+  listTaskRecords,
+  listWrittenBy,
+} from '../../../../cluster/queries/volume-backups.js';
+import type { TaskEntry } from '../../../../cluster/state/state.js';
+import { type BackupName, formatStore } from '../../../../model/backup.js';
+import type { Command } from '../../../../model/command.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { must, unreachable } from '../../../../model/invariant.js';
+import { queueOf } from '../../../../model/queue.js';
+import { getVersion } from '../../../../model/service.js';
+import {
+  type BackupPolicy,
+  toRestoredId,
+  type VolumeBackups,
+} from '../../../../model/volume-backup.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import type { VolumeStep } from '../../../../protocol/schemas/volume-backups.js';
+import { formatTimeline } from '../../../../protocol/timeline.js';
+import type { Loader, StepOf, StepResults } from '../../../../protocol/volume-steps.js';
+import { openClusterStore, requireStore } from '../../../backup/cluster-store.js';
+import { toggleSeal } from '../../../backup/file-keys.js';
+import { toTemporaryInstance } from '../../../leadership/assignment-update.js';
+import { requireOwnNode } from '../../access/roles.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
+import { requireAttempt } from '../workers.js';
+
+const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
+
+export function volumeTaskHandlers(options: HandlersOptions) {
+  const { replica } = options;
+  return implement({
+    takeVolumeStep: async ({ params, body }, { caller }) => {
+      requireOwnNode(caller, params.id);
+      await replica.read('worker');
+      const task = requireAttempt(replica, params.id, body, caller);
+      const record = replica.state.volumes.backups.get(queueOf(task));
+      if (record?.taskId !== task.id)
+        throw conflict(`task ${task.id} no longer backs up or restores a volume`);
+      return new Steps(options, task, record).take(body.step);
+    },
+  });
+}
+
+/** Answers one step of an attempt. */
+class Steps {
+  readonly #options: HandlersOptions;
+  readonly #task: TaskEntry;
+  /** The epoch is copied, because the task may have another attempt by the end of a step. */
+  readonly #epoch: TaskEntry['status']['epoch'];
+  /** The record of the volume after which the task is named. */
+  readonly #record: VolumeBackups;
+
+  constructor(options: HandlersOptions, task: TaskEntry, record: VolumeBackups) {
+    this.#options = options;
+    this.#task = task;
+    this.#epoch = task.status.epoch;
+    this.#record = record;
+  }
+
+  async take(step: VolumeStep): Promise<object> {
+    switch (step.type) {
+      case 'beginBackup':
+        return this.#beginBackup();
+      case 'signPart':
+        return this.#signPart(step);
+      case 'abortBackup':
+        return this.#abortBackup();
+      case 'finishBackup':
+        return this.#finishBackup(step);
+      case 'beginRestore':
+        return this.#beginRestore();
+      case 'signDownload':
+        return this.#signDownload(step);
+      case 'stopUsers':
+        return this.#stopUsers();
+      case 'finishRestore':
+        return this.#advance('done');
+      default:
+        return unreachable(step);
+    }
+  }
+
+  /** The name follows from the attempt alone, so a worker cannot choose which object it writes. */
+  #getBackup(): { readonly name: BackupName; readonly policy: BackupPolicy } {
+    const { replica } = this.#options;
+    const { state, config, members } = replica;
+    const { policy, restore } = this.#record;
+    const volume = state.volumes.byName.get(this.#record.name);
+    if (!policy || restore !== null || volume === undefined)
+      throw conflict(`volume ${this.#record.name} is not to be backed up any more`);
+    const { assignedAt } = must(this.#task.status.attempts.at(-1), 'a running task has an attempt');
+    const timeline = formatTimeline(members.book.timeline);
+    const source = {
+      clusterId: config.clusterId,
+      timeline,
+      volume: { name: volume.name, id: volume.id },
+    };
+    const createdAt = toWallTime(state.clockSegments, assignedAt);
+    const name = createBackupName(
+      source,
+      this.#task.submitted.revision,
+      createdAt,
+      this.#epoch.toString(36),
+    );
+    return { name, policy };
+  }
+
+  #beginBackup(): StepResults['beginBackup'] {
+    const { state } = this.#options.replica;
+    const {
+      name,
+      policy: { isLive, commands },
+    } = this.#getBackup();
+    const volume = this.#record.name;
+    // Another file may have added this service after the backup was declared.
+    const writer = listServicesOn(state, [volume]).find((each) =>
+      listWrittenBy(each).includes(volume),
+    );
+    if (writer !== undefined && !isLive && commands === null)
+      throw conflict(
+        `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
+      );
+    requireStore(state);
+    const { recoveryKey } = state.access;
+    if (recoveryKey === null)
+      throw conflict('the cluster has no recovery key: create a key with quorate backup key');
+    const recipient = toRecipient(recoveryKey);
+    return { backupId: name.id, recipient, isLive, commands };
+  }
+
+  #signPart({
+    uploadId: given,
+    number,
+    md5,
+  }: StepOf<'signPart'>): Promise<StepResults['signPart']> {
+    const { name } = this.#getBackup();
+    if (this.#record.last?.id === name.id)
+      throw conflict(`the backup ${name.id} is complete already`);
+    return this.#withStore(async (store) => {
+      const uploadId = given ?? (await beginUpload(store, name));
+      return { uploadId, url: await store.signPart(toKey(name, 'age'), uploadId, number, md5) };
+    });
+  }
+
+  async #abortBackup(): Promise<object> {
+    const { name } = this.#getBackup();
+    await this.#withStore(async (store) => {
+      await store.abortUploads(toKey(name, 'age'));
+      await store.delete(toKey(name, 'upload'));
+    });
+    return {};
+  }
+
+  async #finishBackup({
+    type: _,
+    uploadId,
+    etags,
+    ...data
+  }: StepOf<'finishBackup'>): Promise<object> {
+    const { replica, version, logger } = this.#options;
+    const { name, policy } = this.#getBackup();
+    if (this.#record.last?.id === name.id) return {};
+    const settings = requireStore(replica.state);
+    const createdBy = this.#task.status.nodeId ?? '';
+    await this.#withStore(async (store) => {
+      await store.completeUpload(toKey(name, 'age'), uploadId, etags, data.bytes);
+      await writeManifest(store, { format: 1, ...name, ...data, createdBy, version });
+    });
+    const { id, createdAt, source } = name;
+    const last = {
+      id,
+      createdAt,
+      bytes: data.bytes,
+      volumeId: source.volume?.id ?? '',
+      store: formatStore(settings),
+    };
+    await this.#propose({
+      type: 'recordVolumeBackup',
+      id: this.#record.name,
+      epoch: this.#epoch,
+      last,
+    });
+    // The backup has succeeded whatever happens here, and the next backup will try again.
+    this.#withStore((store) => prune(store, name, { ...settings.keep, ...policy.keep })).catch(
+      (error: Error) =>
+        logger.log(
+          'warn',
+          `the expired backups of volume ${this.#record.name} were not deleted: ${error.message}`,
+        ),
+    );
+    return {};
+  }
+
+  #listRestores() {
+    const records = listTaskRecords(this.#options.replica.state, this.#task.id);
+    return records.map(({ restore, policy }) => {
+      if (restore === null) throw conflict(`task ${this.#task.id} is not a restore`);
+      return { ...restore, policy };
+    });
+  }
+
+  #beginRestore(): StepResults['beginRestore'] {
+    const { state } = this.#options.replica;
+    const isDone = this.#record.restore?.phase === 'done';
+    const volumes = this.#listRestores().map(({ name, source }) => ({
+      name,
+      id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#task),
+      source: source && {
+        backup: source.backup,
+        content: source.content,
+        fileKey: toggleSeal(state, source.backup.id, source.sealedKey),
+      },
+      isForPrograms: listServicesOn(state, [name]).some(
+        (each) =>
+          getVersion(each).template.task.run.type === 'exec' && listWrittenBy(each).includes(name),
+      ),
+    }));
+    return { isDone, volumes };
+  }
+
+  async #signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
+    const backup = this.#listRestores().find((each) => each.name === name)?.source?.backup;
+    if (backup === undefined)
+      throw conflict(`task ${this.#task.id} does not restore volume ${name}`);
+    return { url: await this.#withStore((store) => store.signDownload(toKey(backup, 'age'))) };
+  }
+
+  async #stopUsers(): Promise<StepResults['stopUsers']> {
+    const { replica } = this.#options;
+    const names = this.#listRestores().map(({ name }) => name);
+    // If a dump cannot be loaded any more, this throws before anything is stopped.
+    const loaders = this.#listLoaders();
+    if (this.#record.restore?.phase === 'checking') await this.#advance('loading');
+    return { running: listAttemptsOn(replica.state, names).length, loaders };
+  }
+
+  #listLoaders(): Loader[] {
+    const { replica } = this.#options;
+    const loaders = new Map<string, Loader>();
+    for (const { name, source, policy } of this.#listRestores()) {
+      if (source?.content !== 'dump.gz') continue;
+      const { commands } = policy || {};
+      const service = commands && replica.state.services.byId.get(commands.service);
+      if (!service || !listWrittenBy(service).includes(name))
+        throw conflict(
+          `the service or the restore command of volume ${name} was removed during the restore`,
+        );
+      const other = loaders.get(service.id);
+      loaders.set(service.id, {
+        assignment: toTemporaryInstance(replica, this.#task, service),
+        ready: other?.ready ?? commands.ready,
+        dumps: [...(other?.dumps ?? []), { name, command: commands.restore }],
+      });
+    }
+    return [...loaders.values()];
+  }
+
+  async #advance(phase: 'loading' | 'done'): Promise<object> {
+    await this.#propose({
+      type: 'advanceRestore',
+      id: this.#record.name,
+      epoch: this.#epoch,
+      phase,
+    });
+    return {};
+  }
+
+  async #propose(command: Command): Promise<void> {
+    const { replica } = this.#options;
+    const [outcome] = await replica.propose([command], 2 * COMMAND_BYTES, 'worker');
+    requireSuccess(outcome, { replica, command, caller: null });
+  }
+
+  async #withStore<Result>(work: (store: ObjectStore) => Promise<Result>): Promise<Result> {
+    const store = await openClusterStore(this.#options.replica.state, {}, this.#options.openStore);
+    return work(store).finally(() => store.close());
+  }
+}

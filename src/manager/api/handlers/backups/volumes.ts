@@ -1,0 +1,294 @@
+/* The routes with which users back up and restore volumes. */
+import {
+  chooseBackup,
+  describeBackup,
+  describeBackups,
+  listBackups,
+  readManifest,
+} from '../../../../backups/catalog.js';
+import { readHeader } from '../../../../backups/download.js';
+import { backupDamaged } from '../../../../backups/errors.js';
+import type { ObjectStore } from '../../../../backups/object-store.js';
+import { getInstanceLoad } from '../../../../cluster/queries/services.js';
+import {
+  listRestoredTogether,
+  listServicesOn,
+  listWrittenBy,
+} from '../../../../cluster/queries/volume-backups.js';
+import {
+  describeForeign,
+  findVolumeProblem,
+  hasForeign,
+} from '../../../../cluster/queries/volumes.js';
+import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import type { BackupRef } from '../../../../model/backup.js';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
+import { NO_VOLUMES } from '../../../../model/model.js';
+import { inScope } from '../../../../model/scope.js';
+import {
+  getDataNodeIds,
+  getVersion,
+  type Service,
+  toInstanceSpec,
+} from '../../../../model/service.js';
+import { withOptions } from '../../../../model/spec.js';
+import { hasRule, RULES } from '../../../../model/versions.js';
+import { VOLUME_CONTENTS } from '../../../../model/volume-backup.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
+import { listOrigins, requireStore } from '../../../backup/cluster-store.js';
+import { toggleSeal } from '../../../backup/file-keys.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { Caller } from '../../access/roles.js';
+import { implement } from '../../api.js';
+import { formatTooEarly, volumeNotFound } from '../errors.js';
+import type { HandlersOptions } from '../options.js';
+import { proposeOrThrow } from '../outcomes.js';
+import { requireLeadership, requireNode } from '../reads.js';
+import { originIsProtected, withStore } from './backups.js';
+
+const BYTES_PER_PART = 1024;
+
+export function requireVolumeBackups(state: ClusterState): void {
+  if (hasRule(state, 'volumeBackups')) return;
+  const gate = { option: 'a backup of a volume', version: RULES.volumeBackups.since };
+  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
+}
+
+const cannotRestore = (reason: string): QuorateError =>
+  new QuorateError('volumeConflict', `${reason}. Nothing was changed`);
+
+export function volumeBackupHandlers(options: HandlersOptions) {
+  const { replica } = options;
+
+  const begin = async (name: string, caller: Caller | null | undefined): Promise<void> => {
+    if (!inScope(caller?.queues, name)) throw volumeNotFound(name);
+    await replica.read();
+    requireVolumeBackups(replica.state);
+  };
+
+  return implement({
+    listVolumeBackups: async ({ params: { id } }, { caller }) => {
+      await begin(id, caller);
+      return withStore(options, async (store) => {
+        const refs = (await listOwnBackups(replica, store)).filter(isOf(id));
+        return { backups: await describeBackups(store, refs) };
+      });
+    },
+
+    backUpVolume: async ({ params: { id } }, { caller }) => {
+      await begin(id, caller);
+      if (requireStore(replica.state).isReadOnly) throw originIsProtected();
+      const getTaskId = () => replica.state.volumes.backups.get(id)?.taskId ?? null;
+      const earlier = getTaskId();
+      await proposeOrThrow(replica, { type: 'backUpVolume', id }, caller);
+      // The earlier task may have finished in the same batch of the log.
+      const taskId = getTaskId() ?? earlier ?? '';
+      return { taskId, hasBegunEarlier: taskId === earlier };
+    },
+
+    planVolumeRestore: async ({ params: { id }, query }, { caller = null }) => {
+      await begin(id, caller);
+      const chosen = new Map(query.backup === undefined ? [] : [[id, query.backup]]);
+      return withStore(options, async (store) => {
+        const { parts, ...plan } = await planRestore(
+          replica,
+          store,
+          id,
+          query.nodeId,
+          chosen,
+          caller,
+        );
+        const volumes = parts.map(async ({ name, replaces, source }) => ({
+          name,
+          replaces,
+          backup: source?.backup ?? null,
+          header: source && (await readHeader(store, source.backup)).toString('base64'),
+        }));
+        return { ...plan, volumes: await Promise.all(volumes) };
+      });
+    },
+
+    restoreVolume: async ({ params: { id }, body }, { caller = null }) => {
+      await begin(id, caller);
+      const getRecord = (name: string) => replica.state.volumes.backups.get(name);
+      const isRepeated = body.volumes.every(({ name, replacedId, backupId }) => {
+        const { restore, taskId } = getRecord(name) ?? {};
+        if (restore?.nodeId !== body.nodeId || taskId !== getRecord(id)?.taskId) return false;
+        return (
+          restore.replacedId === replacedId && (restore.source?.backup.id ?? null) === backupId
+        );
+      });
+      if (!isRepeated) {
+        const chosen = new Map(
+          body.volumes.flatMap(({ name, backupId }) =>
+            backupId === null ? [] : [[name, backupId] as const],
+          ),
+        );
+        const plan = await withStore(options, (store) =>
+          planRestore(replica, store, id, body.nodeId, chosen, caller),
+        );
+        const parts = plan.parts.map(({ name, source }) => {
+          const agreed = body.volumes.find((each) => each.name === name);
+          if (
+            agreed?.backupId !== (source?.backup.id ?? null) ||
+            plan.parts.length !== body.volumes.length
+          )
+            throw cannotRestore(
+              'the volumes or their backups have changed since the restore was planned, so begin again',
+            );
+          const { replacedId, fileKey } = agreed;
+          if (source === null) return { name, replacedId, source };
+          if (fileKey === null)
+            throw fieldError(['volumes'], `the backup of ${name} needs its fileKey`);
+          const { backup, content } = source;
+          return {
+            name,
+            replacedId,
+            source: { backup, content, sealedKey: toggleSeal(replica.state, backup.id, fileKey) },
+          };
+        });
+        const command = { type: 'restoreVolume', id, nodeId: plan.nodeId, parts } as const;
+        await proposeOrThrow(replica, command, caller, parts.length * BYTES_PER_PART);
+      }
+      return { taskId: getRecord(id)?.taskId ?? '', hasBegunEarlier: isRepeated };
+    },
+  });
+}
+
+const isOf = (name: string) => (ref: BackupRef) => ref.source.volume?.name === name;
+
+/** Newest first. A rehearsal is an independent copy, and restores the backups of its original. */
+async function listOwnBackups(
+  { state, config }: Replica,
+  store: ObjectStore,
+): Promise<BackupRef[]> {
+  const clusterIds = new Set([config.clusterId, ...listOrigins(state).toReversed()]);
+  return (await Promise.all([...clusterIds].map((id) => listBackups(store, id)))).flat();
+}
+
+/** Makes every check that needs no download. `chosen` has the ids of backups by volume. */
+async function planRestore(
+  replica: Replica,
+  store: ObjectStore,
+  name: string,
+  givenNodeId: string | undefined,
+  chosen: ReadonlyMap<string, string>,
+  caller: Caller | null,
+) {
+  const refs = await listOwnBackups(replica, store);
+  const { state } = replica;
+  const node = chooseNode(replica, name, givenNodeId);
+  const names = listRestoredTogether(state, name, node.id);
+  const services = listServicesOn(state, names);
+  const scope = caller?.queues;
+  if (![...names, ...services.map(({ queue }) => queue)].every((each) => inScope(scope, each)))
+    throw new QuorateError(
+      'permissionDenied',
+      `a restore of volume ${name} also affects the work of another team`,
+    );
+  checkNode(node, names, services);
+  const warnings: string[] = [];
+  const parts = await Promise.all(
+    names.map(async (each) => {
+      const volume = state.volumes.byName.get(each);
+      const replaces = volume ? { id: volume.id, nodeId: volume.nodeId } : null;
+      const { policy, last } = state.volumes.backups.get(each) ?? {};
+      const own = refs.filter(isOf(each));
+      // A volume that needs no backups starts empty, but never in the place of data that is fine.
+      const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
+      if (policy === false && !chosen.has(each) && (each !== name || isLost))
+        return { name: each, replaces, source: null };
+      if (each !== name && own.length === 0)
+        throw cannotRestore(
+          `volume ${each} must be restored together with ${name}, but has no backup. If it may start empty, declare backup: false for it`,
+        );
+      const id = chosen.get(each);
+      const clusterId = id === undefined ? own[0]?.source.clusterId : undefined;
+      const source = await readSource(
+        state,
+        store,
+        each,
+        chooseBackup(own, { id, clusterId, volume: each }),
+      );
+      const { backup } = source;
+      if (id === undefined && last && !own.some((ref) => ref.id === last.id))
+        warnings.push(`the last backup of ${each}, ${last.id}, is not in the store`);
+      // After a volume was deleted by mistake, the newest backup is that of the empty new volume.
+      const earlier = own.find((ref) => ref.source.volume?.id !== backup.source.volume?.id);
+      if (id === undefined && earlier !== undefined)
+        warnings.push(
+          `${each} was created anew or restored earlier. The newest backup of the data from before then is ${earlier.id}`,
+        );
+      return { name: each, replaces, source };
+    }),
+  );
+  const neededMiB = parts.reduce((sum, { source }) => sum + (source?.plainBytes ?? 0), 0) / 2 ** 20;
+  const freeMiB = requireLeadership(replica).usage.get(node.id)?.disks.volumes?.freeMiB;
+  if (freeMiB !== undefined && neededMiB > freeMiB)
+    throw cannotRestore(
+      `the restore needs at least ${Math.ceil(neededMiB)} MiB beside the old data, but node ${node.id} has only ${freeMiB} MiB free`,
+    );
+  return { nodeId: node.id as NodeId, parts, services: services.map(({ id }) => id), warnings };
+}
+
+function chooseNode(replica: Replica, name: string, given: string | undefined): NodeEntry {
+  const { volumes, nodes } = replica.state;
+  const home = volumes.byName.get(name)?.nodeId;
+  const node =
+    given === undefined ? home && nodes.get(home) : requireNode(replica, toNodeId(given));
+  if (node?.state === 'ready') return node;
+  const reason =
+    (given ?? home) === undefined
+      ? `there is no volume ${name} now`
+      : `node ${given ?? home} is ${node?.state ?? 'gone'}`;
+  throw cannotRestore(`${reason}, so choose a ready node for the restore with --node (nodeId)`);
+}
+
+function checkNode(node: NodeEntry, names: readonly string[], services: readonly Service[]): void {
+  if (node.volumes === null || !names.every((name) => inScope(node.queues, name)))
+    throw cannotRestore(
+      `the worker of node ${node.id} cannot keep ${names.join(' and ')}, so choose another node`,
+    );
+  if (!node.capabilities?.features?.includes('volumeBackups'))
+    throw cannotRestore(
+      `the worker of node ${node.id} is older than 0.8.0, and cannot restore volumes`,
+    );
+  const foreign = names.find((name) => hasForeign(node, name));
+  if (foreign !== undefined) throw cannotRestore(describeForeign(node, foreign));
+  for (const service of services) {
+    const version = getVersion(service);
+    const spec = withOptions(toInstanceSpec(service, version), {
+      volumes: NO_VOLUMES,
+      application: '',
+    });
+    const refuse = (reason: string) =>
+      cannotRestore(`service ${service.id} could not run on node ${node.id}: ${reason}`);
+    const [dataNodeId = node.id] = getDataNodeIds(service, version);
+    if (dataNodeId !== node.id) throw refuse(`the directory of its mount is on node ${dataNodeId}`);
+    if (!canEverFit(node, spec)) throw refuse(describeMisfit([node], spec, service.queue));
+    if (!fitsLoad(node, spec, getInstanceLoad(node, service.id)))
+      throw refuse('other services use the ports, slots or memory that it needs');
+  }
+}
+
+async function readSource(state: ClusterState, store: ObjectStore, name: string, ref: BackupRef) {
+  const [backup, manifest] = await Promise.all([
+    describeBackup(store, ref),
+    readManifest(store, ref),
+  ]);
+  const content = VOLUME_CONTENTS.find((each) => each === manifest?.content);
+  if (backup.damage !== null || content === undefined)
+    throw backupDamaged(backup, backup.damage ?? 'it holds neither files nor a dump');
+  const { commands } = state.volumes.backups.get(name)?.policy || {};
+  const service = commands && state.services.byId.get(commands.service);
+  if (
+    content === 'dump.gz' &&
+    !(service && !service.isRemoving && listWrittenBy(service).includes(name))
+  )
+    throw cannotRestore(
+      `the backup of ${name} is a dump, and the cluster does not know how to load it. First apply the file that declares the volume's service and its restore command`,
+    );
+  return { backup, content, plainBytes: manifest?.plainBytes ?? 0 };
+}

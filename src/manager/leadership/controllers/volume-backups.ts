@@ -1,0 +1,65 @@
+import { observeAll } from '../../../cluster/queries/services.js';
+import { getBackupDueAt, listBackedUp } from '../../../cluster/queries/volume-backups.js';
+import { findVolumeProblem } from '../../../cluster/queries/volumes.js';
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import type { Command } from '../../../model/command.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { Controller } from './controller.js';
+
+const INTERVAL_MS = 1000;
+/** Each backup keeps about one core busy, so a node makes only this many by itself at a time. */
+const MAX_BACKUPS_PER_NODE = 2;
+/** If a restore waited for its node without a limit, it could replace the data days later. */
+const MAX_RESTORE_WAIT_MS = 600_000;
+
+/** Submits the backups of volumes that are due, and gives up restores whose node stays away. */
+export function volumeBackupController(): Controller {
+  return {
+    intervalMs: INTERVAL_MS,
+    idleMs: ({ volumes }) => (volumes.backups.size > 0 ? INTERVAL_MS : Number.POSITIVE_INFINITY),
+    *reconcile(state, now) {
+      const commands = [...planBackups(state, now.cluster), ...planCancels(state, now.cluster)];
+      if (commands.length > 0) yield { commands };
+    },
+  };
+}
+
+function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command> {
+  // A cluster that was just restored may not know yet which data is the newest.
+  if (state.paused.has(ALL_SERVICES)) return;
+  const records = listBackedUp(state).sort((a, b) => a.sinceAt - b.sinceAt);
+  const { byName } = state.volumes;
+  // A task that waits for a missing volume has no node, and must not hold up the other volumes.
+  const busy = records.map(({ taskId }) => taskId && state.tasks.get(taskId)?.status.nodeId);
+  for (const record of records) {
+    const { name, taskId, policy } = record;
+    const volume = byName.get(name);
+    if (volume === undefined || taskId !== null || getBackupDueAt(state, record) > nowMs) continue;
+    if (findVolumeProblem(state, volume) !== null) continue;
+    if (busy.filter((id) => id === volume.nodeId).length >= MAX_BACKUPS_PER_NODE) continue;
+    const { commands } = policy || {};
+    if (commands && !observeAll(state, commands.service).some((each) => each.state === 'healthy'))
+      continue;
+    busy.push(volume.nodeId);
+    yield { type: 'backUpVolume', id: name };
+  }
+}
+
+function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Iterable<Command> {
+  const records = [...volumes.backups.values()];
+  for (const taskId of new Set(records.flatMap((each) => (each.restore && each.taskId) ?? []))) {
+    const task = tasks.get(taskId);
+    if (task?.status.state !== 'pending') continue;
+    if (
+      nowMs - (task.status.attempts.at(-1)?.finishedAt ?? task.submitted.at) <
+      MAX_RESTORE_WAIT_MS
+    )
+      continue;
+    yield {
+      type: 'cancel',
+      taskId,
+      reason: `node ${task.options.pinnedNodeId} has not been able to run the restore for 10 minutes`,
+    };
+  }
+}

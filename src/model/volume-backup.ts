@@ -1,0 +1,99 @@
+/* Backups and restores of volumes. cluster/commands/volume-backups.ts describes how they work. */
+import type { Retention, StoredBackup } from './backup.js';
+import type { NodeId, TaskId } from './ids.js';
+import type { Task } from './model.js';
+import type { ClusterTime, WallTime } from './time.js';
+
+export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
+
+/** The `content` of a manifest: a tar archive or the output of a dump command, compressed by gzip. */
+export const VOLUME_CONTENTS = ['tar.gz', 'dump.gz'] as const;
+export type VolumeContent = (typeof VOLUME_CONTENTS)[number];
+
+/** Commands that run in an instance of `service`, with the instance's user and environment. */
+export interface DumpCommands {
+  readonly service: string;
+  /** Writes the dump to its standard output. */
+  readonly dump: readonly string[];
+  /** Reads the dump from its standard input. */
+  readonly restore: readonly string[];
+  /** Succeeds once `restore` can run. With null, the service's health check is used. */
+  readonly ready: readonly string[] | null;
+}
+
+/** The `backup` of a volume in a file. */
+export interface BackupPolicy {
+  readonly everyMs: number;
+  /** What is missing here is taken from the store's settings. */
+  readonly keep: Partial<Retention>;
+  /** Whether the files may be archived while they change. */
+  readonly isLive: boolean;
+  /** Null if the volume is saved as an archive of its files. */
+  readonly commands: DumpCommands | null;
+}
+
+/** False means that the file says `backup: false`, and null that the file says nothing. */
+export type DeclaredPolicy = BackupPolicy | false | null;
+
+export interface LastBackup {
+  readonly id: string;
+  readonly createdAt: WallTime;
+  readonly bytes: number;
+  /** The id of the volume that was saved, and the `formatStore` of the store that has the backup. */
+  readonly volumeId: string;
+  readonly store: string;
+}
+
+/** The backup from which a volume is restored. */
+export interface RestoreSource {
+  readonly backup: StoredBackup;
+  readonly content: VolumeContent;
+  /** The key of this one file, which is useless without the store's credentials (file-keys.ts). */
+  readonly sealedKey: string;
+}
+
+/** One volume of a restore. */
+export interface RestorePart {
+  readonly name: string;
+  /** The id of the volume that the user has agreed to replace, or null if there was no volume. */
+  readonly replacedId: string | null;
+  /** Null for a volume with `backup: false`, which is created empty. */
+  readonly source: RestoreSource | null;
+}
+
+export type RestorePhase = 'checking' | 'loading' | 'done';
+
+/** What the cluster knows about the backups of the volume with this name, which may not exist yet. */
+export interface VolumeBackups {
+  readonly name: string;
+  readonly policy: DeclaredPolicy;
+  readonly last: LastBackup | null;
+  /** When `last` was begun or, without a backup, since when a backup has been due. */
+  readonly sinceAt: ClusterTime;
+  /** The unfinished task that backs the volume up or restores it, or null. */
+  readonly taskId: TaskId | null;
+  /** Why the last task for a backup has failed, or null if that task has succeeded. */
+  readonly failure: {
+    readonly taskId: TaskId;
+    readonly reason: string;
+    readonly at: ClusterTime;
+  } | null;
+  /** Set while `taskId` is a restore. */
+  readonly restore:
+    | (RestorePart & { readonly nodeId: NodeId; readonly phase: RestorePhase })
+    | null;
+}
+
+export const createVolumeBackups = (name: string, sinceAt: ClusterTime): VolumeBackups => ({
+  name,
+  policy: null,
+  last: null,
+  sinceAt,
+  taskId: null,
+  failure: null,
+  restore: null,
+});
+
+/** Each attempt of a restore makes volumes with a new id, so no attempt can use another's files. */
+export const toRestoredId = ({ submitted, status }: Task): string =>
+  `${Math.floor(submitted.at).toString(36)}-r${status.epoch}`;

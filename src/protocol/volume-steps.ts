@@ -1,0 +1,46 @@
+/* What the leader answers to the steps of a task that backs up or restores volumes. */
+import type { StoredBackup } from '../model/backup.js';
+import type { VolumeRef } from '../model/volume.js';
+import type { BackupPolicy, VolumeContent } from '../model/volume-backup.js';
+import type { VolumeStep } from './schemas/volume-backups.js';
+import type { Assignment } from './schemas/workers.js';
+
+export type StepOf<Type extends VolumeStep['type']> = Extract<VolumeStep, { type: Type }>;
+
+/** A volume that a restore must fill. `id` is the id that the new directory gets. */
+export interface RestoredVolume extends VolumeRef {
+  /** Null if the volume stays empty. `fileKey` is in hex, and opens only this backup. */
+  readonly source: {
+    readonly backup: StoredBackup;
+    readonly content: VolumeContent;
+    readonly fileKey: string;
+  } | null;
+  /** Whether programs write to the volume. Their user may have another number on this machine. */
+  readonly isForPrograms: boolean;
+}
+
+/** A temporary instance of a service, and the dumps that it loads. */
+export interface Loader {
+  readonly assignment: Assignment;
+  readonly ready: readonly string[] | null;
+  readonly dumps: readonly { readonly name: string; readonly command: readonly string[] }[];
+}
+
+export interface StepResults {
+  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands'> & {
+    readonly backupId: string;
+    readonly recipient: string;
+  };
+  /** The URL accepts only this part of this upload. The first call begins the upload. */
+  signPart: { readonly uploadId: string; readonly url: string };
+  abortBackup: object;
+  /** The backup exists once this has succeeded. */
+  finishBackup: object;
+  /** With `isDone`, an earlier attempt has replaced the volumes, and `volumes` are the new volumes. */
+  beginRestore: { readonly isDone: boolean; readonly volumes: readonly RestoredVolume[] };
+  signDownload: { readonly url: string };
+  /** The worker repeats this step until no task is `running` on the old volumes. */
+  stopUsers: { readonly running: number; readonly loaders: readonly Loader[] };
+  /** Replaces the volumes. */
+  finishRestore: object;
+}

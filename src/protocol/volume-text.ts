@@ -1,0 +1,46 @@
+import { formatDuration } from '../model/durations.js';
+import type { WallTime } from '../model/time.js';
+import type { RestorePlan } from './schemas/volume-backups.js';
+import type { VolumeView } from './schemas/volumes.js';
+
+const REMARKS = {
+  ok: '',
+  waiting: ' yet',
+  failing: ' (failing)',
+  overdue: ' (overdue)',
+  noStore: ' (no store)',
+  off: ' (backup: false)',
+};
+
+/** The time of a backup has whole seconds, so its age has whole seconds too. */
+const formatAge = (createdAt: WallTime, nowMs: WallTime): string =>
+  `${formatDuration(Math.max(1, Math.round((nowMs - createdAt) / 1000)) * 1000)} ago`;
+
+/** The age of a volume's last good backup for a table, such as `12m ago` or `none (no store)`. */
+export function formatBackupStatus(backup: VolumeView['backup'], nowMs: WallTime): string {
+  if (backup === undefined) return 'none';
+  const { last, state } = backup;
+  return `${last === null ? 'none' : formatAge(last.createdAt, nowMs)}${REMARKS[state]}`;
+}
+
+/** What a user must know before a restore, as whole sentences. */
+export function describeRestorePlan(
+  { nodeId, volumes, services, warnings }: RestorePlan,
+  nowMs: WallTime,
+): string[] {
+  const lines = volumes.flatMap(({ name, backup, replaces }) => [
+    backup === null
+      ? `Volume ${name} says backup: false, so it will be created EMPTY on node ${nodeId}.`
+      : `Volume ${name} will be restored on node ${nodeId} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`,
+    ...(replaces === null
+      ? []
+      : [
+          `  Any data that the volume has on node ${replaces.nodeId} will be set aside there, and will no longer be used.`,
+        ]),
+  ]);
+  if (services.length > 0)
+    lines.push(
+      `These services will be stopped once the backups are checked, and then started again: ${services.join(', ')}.`,
+    );
+  return [...lines, ...warnings.map((text) => `Warning: ${text}.`)];
+}

@@ -1,0 +1,79 @@
+import { execFile } from 'node:child_process';
+import * as fs from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
+import type { VolumeRef } from '../../model/volume.js';
+import { readMark, writeGeneration, writeMark } from './volume-marks.js';
+import type { VolumeRemovals } from './volume-removals.js';
+
+const STAGED = /^\.restore-(\d+)-(.+)$/;
+
+/**
+ * The directories that restores fill, named `.restore-EPOCH-NAME` after the attempt and the volume.
+ * Such a directory gets its file `id` only when all its data is on the disk.
+ */
+export class StagedVolumes {
+  readonly #path: string;
+  readonly #removals: VolumeRemovals;
+  /** The attempts of this process that have created such a directory. */
+  readonly ownEpochs = new Set<number>();
+
+  constructor(volumesPath: string, removals: VolumeRemovals) {
+    this.#path = volumesPath;
+    this.#removals = removals;
+  }
+
+  /** Creates an empty directory, and returns the path for its data. */
+  create(epoch: number, name: string): string {
+    const data = join(this.#getPath(epoch, name), 'data');
+    this.ownEpochs.add(epoch);
+    fs.mkdirSync(this.#getPath(epoch, name), { mode: 0o700 });
+    fs.mkdirSync(data);
+    fs.chmodSync(data, 0o755);
+    return data;
+  }
+
+  async complete(epoch: number, { name, id }: VolumeRef, cluster: string | null): Promise<void> {
+    const directory = this.#getPath(epoch, name);
+    // One sync of the file system is much faster than a sync of each of many small files.
+    await promisify(execFile)('sync', process.platform === 'linux' ? ['-f', directory] : []);
+    writeAndSyncSync(join(directory, 'id'), `${id}\n`);
+    writeGeneration(directory, 0);
+    if (cluster !== null) writeMark(directory, 'cluster', cluster);
+    syncDirectorySync(directory);
+    syncDirectorySync(this.#path);
+  }
+
+  /** The complete directory of this volume, or null. */
+  find({ name, id }: VolumeRef): string | null {
+    const found = this.#list().find(
+      (each) => each.name === name && readMark(join(each.path, 'id')) === id,
+    );
+    return found?.path ?? null;
+  }
+
+  /** Removes the directories of the attempts that `isOver` selects, except the directories of `kept`. */
+  remove(isOver: (epoch: number) => boolean, kept: readonly VolumeRef[] = []): void {
+    const keptPaths = kept.map((volume) => this.find(volume));
+    for (const { epoch, name, path } of this.#list()) {
+      if (!isOver(epoch) || keptPaths.includes(path)) continue;
+      const leftover = join(this.#path, `.tmp-${name}-r${epoch}`);
+      fs.renameSync(path, leftover);
+      this.#removals.begin(leftover);
+    }
+  }
+
+  #getPath(epoch: number, name: string): string {
+    return join(this.#path, `.restore-${epoch}-${name}`);
+  }
+
+  #list() {
+    return (fs.existsSync(this.#path) ? fs.readdirSync(this.#path) : []).flatMap((entry) => {
+      const [, epoch, name] = STAGED.exec(entry) ?? [];
+      return name === undefined
+        ? []
+        : { epoch: Number(epoch), name, path: join(this.#path, entry) };
+    });
+  }
+}

@@ -1,0 +1,149 @@
+/* Runs the commands that write and load a dump in an instance of the database's service. */
+import type { CommandOutput, RunningCommand } from '../../executors/command.js';
+import { SecretMask } from '../../executors/mask.js';
+import type { InstanceAttempt } from '../../services/instance.js';
+import type { VolumeTaskContext } from './context.js';
+
+/**
+ * A dump is paused when this much is waiting, and resumed only when all of that is consumed. Docker
+ * drops what is not read soon after a command's exit, so each resume must empty all its buffers.
+ */
+const PAUSE_BYTES = 4 << 20;
+/** Beyond this, the reader of a container's output no longer watches for the command's exit. */
+const MAX_WAITING_BYTES = 32 << 20;
+const MAX_ERROR_CHARS = 300;
+
+/** `finished` rejects unless the command exits with 0. Only the command's stderr goes to the task's log. */
+async function start(
+  { hooks, signal }: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+  stdout: { write(bytes: Uint8Array): boolean } & Pick<CommandOutput, 'bufferedBytes'>,
+): Promise<{ command: RunningCommand; finished: Promise<void> }> {
+  const target = instance.execTarget;
+  if (target === null) throw new Error(`the instance of service ${instance.service} has ended`);
+  const mask = new SecretMask(instance.secrets);
+  hooks.output.mask(mask);
+  let stderr = '';
+  const output: CommandOutput = {
+    write(stream, bytes) {
+      if (stream === 'stdout') return stdout.write(bytes);
+      hooks.output.write(stream, Buffer.from(bytes));
+      if (stderr.length < 64 * MAX_ERROR_CHARS) stderr += Buffer.from(bytes).toString();
+      return true;
+    },
+    get bufferedBytes() {
+      return stdout.bufferedBytes;
+    },
+  };
+  const command = await target.start(
+    { command: instance.fillReferences(argv), terminal: null },
+    output,
+  );
+  const stopped = AbortSignal.any([signal, target.ended]);
+  const kill = (): void => {
+    command.kill();
+    command.resume();
+  };
+  if (stopped.aborted) kill();
+  stopped.addEventListener('abort', kill);
+  const finished = command.exited
+    .then((code) => {
+      if (code === 0) return;
+      const said = mask.text(stderr).trim().split('\n')[0]?.slice(0, MAX_ERROR_CHARS);
+      throw new Error(`${argv[0]} has exited with the code ${code}${said ? `: ${said}` : ''}`);
+    })
+    .finally(() => stopped.removeEventListener('abort', kill));
+  finished.catch(() => {});
+  return { command, finished };
+}
+
+/** Yields the output of a command, and throws at the end unless the dump is good. */
+export async function* readDump(
+  context: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+): AsyncIterable<Uint8Array> {
+  const waiting: Buffer[] = [];
+  let wake = (): void => {};
+  let totalBytes = 0;
+  let hasEnded = false;
+  let hasOverflowed = false;
+  const stdout = {
+    bufferedBytes: 0,
+    write(bytes: Uint8Array): boolean {
+      waiting.push(Buffer.from(bytes));
+      this.bufferedBytes += bytes.byteLength;
+      totalBytes += bytes.byteLength;
+      hasOverflowed ||= this.bufferedBytes > MAX_WAITING_BYTES;
+      wake();
+      return this.bufferedBytes < PAUSE_BYTES;
+    },
+  };
+  const { command, finished } = await start(context, instance, argv, stdout);
+  const onEnd = (): void => {
+    hasEnded = true;
+    wake();
+  };
+  finished.then(onEnd, onEnd);
+  command.endInput();
+  try {
+    while (waiting.length > 0 || !hasEnded) {
+      if (hasOverflowed)
+        throw new Error(
+          'the store and the container engine are both too slow, so the end of the dump could be lost',
+        );
+      const chunk = waiting.shift();
+      if (chunk === undefined) {
+        command.resume();
+        if (waiting.length === 0) await new Promise<void>((resolve) => (wake = resolve));
+      } else {
+        stdout.bufferedBytes -= chunk.byteLength;
+        yield chunk;
+      }
+    }
+    await finished;
+    if (totalBytes === 0) throw new Error(`${argv[0]} has written nothing to its standard output`);
+  } finally {
+    if (!hasEnded) {
+      command.kill();
+      command.resume();
+    }
+  }
+}
+
+/** Feeds a dump to a command. The command's stdout is dropped, because it may repeat the dump. */
+export async function loadDump(
+  context: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+  dump: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  const { command, finished } = await start(context, instance, argv, {
+    write: () => true,
+    bufferedBytes: 0,
+  });
+  let hasEnded = false;
+  let wake = (): void => {};
+  const onEnd = (): void => {
+    hasEnded = true;
+    wake();
+  };
+  finished.then(onEnd, onEnd);
+  try {
+    for await (const chunk of dump) {
+      if (hasEnded) {
+        await finished;
+        throw new Error(`${argv[0]} has exited before it had read the whole dump`);
+      }
+      await new Promise<void>((resolve) => {
+        wake = resolve;
+        command.write(Buffer.from(chunk), resolve);
+      });
+    }
+    command.endInput();
+    await finished;
+  } finally {
+    if (!hasEnded) command.kill();
+  }
+}

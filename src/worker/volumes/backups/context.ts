@@ -1,0 +1,61 @@
+import { pause } from '../../../client/retry.js';
+import { API_ERRORS, QuorateError } from '../../../protocol/errors.js';
+import type { VolumeStep } from '../../../protocol/schemas/volume-backups.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { StepResults } from '../../../protocol/volume-steps.js';
+import { CALL_TIMEOUT_MS } from '../../connection/port.js';
+import type { Executor, ExecutorHooks } from '../../executors/executor.js';
+import type { AttemptResources } from '../../resources/attempt-resources.js';
+import type { InstanceHost } from '../../services/instance.js';
+import type { ResultSource } from '../../task/results.js';
+import type { Volumes } from '../volumes.js';
+
+const RETRY_MS = 250;
+/** A store may take this long to join the parts of a large object. */
+const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
+
+/** What the worker gives to an attempt that backs up or restores volumes. */
+export interface VolumeTaskHost {
+  readonly volumes: Volumes;
+  readonly instanceHost: InstanceHost;
+  readonly leader: ResultSource;
+  findExecutor(assignment: Assignment): Executor | undefined;
+  /** Throws if a secret is missing. */
+  readSecrets(assignment: Assignment): Pick<AttemptResources, 'secrets' | 'files'>;
+}
+
+export interface VolumeTaskContext extends VolumeTaskHost {
+  readonly assignment: Assignment;
+  readonly hooks: ExecutorHooks;
+  /** Aborts when the attempt must stop. */
+  readonly signal: AbortSignal;
+}
+
+/** Says what the attempt does now, in its progress and in its log. */
+export function announce({ hooks }: VolumeTaskContext, text: string): void {
+  hooks.progress(null, text);
+  hooks.output.write('stdout', Buffer.from(`${text}\n`));
+}
+
+/** Waits for a leader if there is none. Rejects if the leader or the store refuses the step. */
+export async function takeStep<Step extends VolumeStep>(
+  { leader: { connection, nodeId, clock }, assignment, signal }: VolumeTaskContext,
+  step: Step,
+): Promise<StepResults[Step['type']]> {
+  const body = { task: assignment.taskId, epoch: assignment.epoch, step };
+  for (; ; await pause(clock, RETRY_MS, signal)) {
+    signal.throwIfAborted();
+    const leader = await connection.findLeader(RETRY_MS);
+    if (leader === null) continue;
+    const input = { params: { id: nodeId }, query: {}, body };
+    const result = await connection.call(leader, 'takeVolumeStep', input, {
+      timeoutMs: STEP_TIMEOUT_MS,
+      signal,
+    });
+    if (result.kind === 'ok') return result.response as StepResults[Step['type']];
+    if (result.kind !== 'rejected') continue;
+    const { code, detail } = result.problem;
+    if (API_ERRORS[code]?.status < 429 || code.startsWith('store') || code === 'internal')
+      throw new QuorateError(code, detail);
+  }
+}

@@ -1,0 +1,208 @@
+/** The rules for backups and restores of volumes, in virtual time. The test takes the workers' steps. */
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, epoch as toEpoch } from '../../../src/model/ids.js';
+import type { VolumeStep } from '../../../src/protocol/schemas/volume-backups.js';
+import { STORE } from '../../backups/examples.js';
+import t from '../../exact-tap.js';
+import { callerOf, nodesOf, ServiceCluster } from './helpers.js';
+
+const DB = { command: ['serve'], volumes: [{ name: 'db' }] };
+const LIVE = { live: true, every: '1m' };
+const named = (id: string) => ({ params: { id } });
+
+const apply = (c: ServiceCluster, backup: unknown, service: object = DB) =>
+  c.call('apply', {
+    body: {
+      name: 'shop',
+      services: { db: service },
+      ...(backup !== undefined && { volumes: { db: { backup } } }),
+    },
+  });
+const propose = async (c: ServiceCluster, command: Command) =>
+  (await c.sim.wait(c.sim.leader.replica.propose([command], 1)))[0];
+const getRecord = (c: ServiceCluster) => c.state.volumes.backups.get('shop.db');
+const getTask = (c: ServiceCluster) => c.state.tasks.get(getRecord(c)?.taskId as never);
+const listAlerts = async (c: ServiceCluster) =>
+  (await c.call('getAlerts')).alerts
+    .map(({ code }) => code)
+    .filter((code) => code.startsWith('volumeBackup'));
+
+async function open(backup: unknown = LIVE, slots = 10): Promise<ServiceCluster> {
+  const c = await ServiceCluster.open(['a', 'b'], slots);
+  await apply(c, backup);
+  await c.settle('shop.db');
+  const { to, credentials } = STORE;
+  await c.call('setBackupStore', {
+    body: { to, credentials, recoveryPublicKey: createRecoveryKey().publicKey },
+  });
+  await c.elapse(2000);
+  return c;
+}
+
+function step(c: ServiceCluster, type: VolumeStep['type'], task = getTask(c)) {
+  const body = { task: task?.id, epoch: task?.status.epoch, step: { type } };
+  return c.call('takeVolumeStep', { ...named(task?.status.nodeId ?? 'w2'), body });
+}
+
+async function beginRestore(c: ServiceCluster): Promise<void> {
+  const parts = [
+    {
+      name: 'shop.db',
+      replacedId: c.state.volumes.byName.get('shop.db')?.id ?? null,
+      source: null,
+    },
+  ];
+  await propose(c, { type: 'restoreVolume', id: 'shop.db', nodeId: nodeId('w2'), parts });
+  await c.elapse(1000);
+}
+
+t.test('a file must say how a volume with a writer is saved', async (t) => {
+  const c = await ServiceCluster.open(['a']);
+  for (const [backup, message] of [
+    [{}, /volumes\.db\.backup: service shop\.db writes to this volume/],
+    [{ dump: ['d'] }, /useless without the command that loads it/],
+    [{ dump: ['d'], restore: ['r'], service: 'other' }, /name a service of this file/],
+    [{ dump: ['d'], restore: ['r'], live: true }, /remove live/],
+    [{ live: true, ready: ['r'] }, /only for a dump/],
+    [{ live: true, every: 60 }, /out of range/],
+  ] as const)
+    await t.rejects(apply(c, backup), { code: 'invalidRequest', message });
+  await t.rejects(apply(c, LIVE, { command: ['serve'] }), {
+    message: /no service or schedule of this file mounts/,
+  });
+  await c.setVersion({ number: 4, release: '0.7.0', next: null });
+  await t.rejects(apply(c, LIVE), { code: 'upgradeUnfinished' });
+});
+
+t.test(
+  'apply names a volume without backups, and a change of the backup restarts nothing',
+  async (t) => {
+    const c = await ServiceCluster.open(['a']);
+    const listNotes = async (backup: unknown) =>
+      (await apply(c, backup)).changes.flatMap(({ notes = [], warnings = [] }) =>
+        [...notes, ...warnings].map(({ code }) => code),
+      );
+    t.same(await listNotes(undefined), ['volumeNotBackedUp']);
+    const { instances } = await c.settle('shop.db');
+    t.same(await listNotes(false), []);
+    t.same(await listNotes(LIVE), ['backupStoreMissing']);
+    await c.elapse(600_000);
+    t.same([(await c.get('shop.db')).instances, await listAlerts(c)], [instances, []]);
+    t.same(
+      (await apply(c, LIVE)).changes.map(({ action }) => action),
+      ['none', 'none'],
+    );
+    await apply(c, undefined);
+    t.equal((await c.call('getVolume', named('shop.db'))).backup, undefined);
+  },
+);
+
+t.test('a backup runs on a full node, and again after its interval', async (t) => {
+  const c = await open(LIVE, 1);
+  const first = getTask(c);
+  t.match(first?.status, { state: 'running', nodeId: 'w1' });
+  const volumeId = c.state.volumes.byName.get('shop.db')?.id ?? '';
+  const last = { id: 'b', createdAt: 1, bytes: 1, volumeId, store: STORE.to };
+  await propose(c, {
+    type: 'recordVolumeBackup',
+    id: 'shop.db',
+    epoch: toEpoch(first?.status.epoch ?? 0),
+    last,
+  });
+  await c.crash(first?.id ?? '', 0);
+  await c.elapse(50_000);
+  t.match((await c.call('getVolume', named('shop.db'))).backup, { state: 'ok', taskId: null });
+  await c.elapse(15_000);
+  t.match(getTask(c)?.status, { state: 'running' });
+  await c.elapse(120_000);
+  t.same(await listAlerts(c), ['volumeBackupOverdue']);
+});
+
+t.test(
+  'a missing volume is not backed up, and a backup does not keep a volume from being deleted',
+  async (t) => {
+    const c = await open();
+    c.disks.set('w1', []);
+    c.workers.get('w1')?.attempts.clear();
+    await c.join('w1', 'a');
+    await c.elapse(200_000);
+    t.equal(getTask(c)?.status.state, 'pending');
+    await t.rejects(c.call('backUpVolume', named('shop.db')), { message: /is missing on node w1/ });
+    t.same(await listAlerts(c), ['volumeBackupOverdue']);
+    await c.call('removeService', named('shop.db'));
+    await c.elapse(5000);
+    await c.call('deleteVolume', named('shop.db'));
+    t.same([c.state.volumes.backups.size, c.state.tasks.size], [0, 0]);
+  },
+);
+
+t.test('a team reaches only the backups of its own volumes', async (t) => {
+  const c = await open();
+  const as = (...queues: string[]) => callerOf('execute', queues);
+  for (const route of ['backUpVolume', 'listVolumeBackups', 'planVolumeRestore'] as const)
+    await t.rejects(c.call(route as 'backUpVolume', named('shop.db'), as('blog.*')), {
+      code: 'volumeNotFound',
+    });
+  const { taskId } = await c.call('backUpVolume', named('shop.db'), as('shop.*'));
+  t.match(await c.call('getTask', named(taskId), as('shop.*')), { kind: 'backup' });
+  await t.rejects(c.call('getTask', named(taskId), as('blog.*')), { code: 'taskNotFound' });
+  const { events } = await c.call('listAuditEvents', { query: { actor: 'execute' } });
+  t.match(events[0], { action: 'backUpVolume' });
+});
+
+t.test(
+  'a restore stops the service only after its check, and a cancel brings the old data back',
+  async (t) => {
+    const c = await open();
+    const { id } = c.state.volumes.byName.get('shop.db') ?? {};
+    await beginRestore(c);
+    t.same(nodesOf(await c.get('shop.db')), ['w1']);
+    for (const route of ['backUpVolume', 'deleteVolume'] as const)
+      await t.rejects(c.call(route as 'backUpVolume', named('shop.db')), {
+        message: /is being restored/,
+      });
+    await t.rejects(step(c, 'finishRestore'), { message: /have not been stopped/ });
+    c.holdsStops = true;
+    t.match(await step(c, 'stopUsers'), { running: 1 });
+    await t.rejects(step(c, 'finishRestore'), { message: /have not been stopped/ });
+    c.holdsStops = false;
+    await c.elapse(20_000);
+    t.match(await c.get('shop.db'), { blocked: /is being restored/, counts: { healthy: 0 } });
+    await c.call('cancelTask', { ...named(getTask(c)?.id ?? ''), body: {} });
+    await t.rejects(step(c, 'finishRestore'), { code: /volumeConflict|taskNotFound/ });
+    t.same(nodesOf(await c.settle('shop.db')), ['w1']);
+    t.equal(c.state.volumes.byName.get('shop.db')?.id, id);
+  },
+);
+
+t.test('a restore whose worker dies after the replacement is not done twice', async (t) => {
+  const c = await open();
+  c.kill('w1');
+  await c.elapse(20_000);
+  await c.pauseAsRestored();
+  await beginRestore(c);
+  t.match(await step(c, 'stopUsers'), { running: 0 }, 'the instance on the lost node is given up');
+  await step(c, 'finishRestore');
+  const { id = '' } = c.state.volumes.byName.get('shop.db') ?? {};
+  c.workers.get('w2')?.attempts.clear();
+  await c.join('w2', 'b', 10, { incarnation: 'w2.2' });
+  await c.elapse(5000);
+  t.same(c.disks.get('w2') ?? [], [], 'the worker is never asked for an empty volume');
+  t.match(await step(c, 'beginRestore'), { isDone: true, volumes: [{ id }] });
+  c.disks.set('w2', [{ name: 'shop.db', id }]);
+  await c.join('w2', 'b', 10, { incarnation: 'w2.2' });
+  await c.call('resume', { body: {} });
+  t.same(nodesOf(await c.settle('shop.db')), ['w2']);
+});
+
+t.test('a restore never replaces data long after it was asked for', async (t) => {
+  for (const cause of ['node', 'timeline']) {
+    const c = await open();
+    await beginRestore(c);
+    if (cause === 'node') c.kill('w2');
+    else await propose(c, { type: 'beginTimeline' });
+    await c.elapse(cause === 'node' ? 630_000 : 0);
+    t.equal(getRecord(c)?.restore, null, cause);
+  }
+});

@@ -1,4 +1,5 @@
 /** `quorate cluster apply`: gathers facts, makes a plan (plan.ts), and carries it out (steps.ts). */
+
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { hostname, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -47,10 +48,12 @@ import {
 } from './plan.js';
 import { planProbes, probePorts } from './ports.js';
 import { toReached } from './provision.js';
+import { readRecoveryKeys } from './recovery-keys.js';
 import { openRelease } from './release.js';
 import { describeRestore, readOutcome } from './restore/outcome.js';
 import { findUnfinished } from './restore/plan.js';
 import { Restore, type RestoreOptions } from './restore/restore.js';
+import { restoreVolumes } from './restore/volumes.js';
 import { getApiUrl } from './settings.js';
 import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
@@ -322,9 +325,12 @@ async function finish(
       },
       (error: unknown) => errors.push(formatError(error)),
     );
-    describeOutcome(cluster);
+    // A restore has its own words for the volumes that are missing.
+    describeOutcome(restored === null ? cluster : { ...cluster, volumes: [] });
     await logIn(context, cluster.id, runner.firstToken);
     if (restored !== null) {
+      const keys = readRecoveryKeys(context.recoveryKeyFiles);
+      errors.push(...(await restoreVolumes(api, restored, keys)).map(formatError));
       await finishRestore(context, cluster, restored, errors.length === 0);
       return failIfAny(errors);
     }
@@ -354,7 +360,7 @@ async function finishRestore(
 function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {
   for (const { name, nodeId } of volumes.filter(({ state }) => state === 'missing'))
     print(
-      `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise restore its files, or run quorate volumes delete ${name} to begin with an empty volume.`,
+      `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise run quorate volumes restore ${name} if the volume has backups, or quorate volumes delete ${name} to begin with an empty volume.`,
     );
   if (next !== null)
     print(

@@ -40,6 +40,8 @@ services:
     run: [sleep, '3600']
     env: { MANAGERS: 'https://10.0.0.1:7101' }
     update: { minHealthyTime: 1s }
+volumes:
+  data: { backup: { live: true } }
 `;
 
 const until = <Value>(what: string, look: () => Promise<Value>) =>
@@ -112,7 +114,7 @@ await runInBed(async (bed) => {
     `${managers.map(({ address }) => `https://${address}:7101`).join()} ${SECRET}`;
   const forgetCluster = (): void => rmSync(home('.config'), { recursive: true, force: true });
   const listBackups = async (): Promise<string[]> =>
-    (await store.listKeys()).filter((key) => key.endsWith('.age'));
+    (await store.listKeys()).filter((key) => /\/state\/.*\.age$/.test(key));
   const readId = (key = ''): string => /([^/]+)\.age$/.exec(key)?.[1] ?? '';
 
   const acknowledged: string[] = [];
@@ -280,6 +282,7 @@ await runInBed(async (bed) => {
     const moved = await apply(second, ['--recovery-key-file', 'key', '--update-credentials']);
     t.match(moved, { code: 0, stdout: /Backups go to/ });
     await submit('after-the-first-restore', 'sleep', '3600');
+    await quorate('volumes', 'backup', 'shop.data');
     await quorate('backup', 'now');
   });
 
@@ -288,7 +291,12 @@ await runInBed(async (bed) => {
     await Promise.all([a1, a2, a3, w1].map((machine) => machine.wipe()));
     forgetCluster();
     const result = await apply(first, [...RESTORE, '--yes']);
-    t.match(result, { code: 0, stderr: '', stdout: /volumes are not available: shop\.data/ });
+    t.match(result, {
+      code: 0,
+      stderr: '',
+      stdout: /Restoring the volume shop\.data on w1 as it was at/,
+    });
+    t.equal((await readStarts()).length, 2, 'the volume is back');
     t.match(await quorate('status'), containing(clusterId));
     t.same(await listJobs(), acknowledged.toSorted());
     t.equal(existsSync(home('.config/quorate/recovery-keys')), false);

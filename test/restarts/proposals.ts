@@ -23,15 +23,22 @@ function beginVolumeTask(state: ClusterState, verb: 'backup' | 'restore') {
   const [id, node] = ['saved', nodeId('keeper')];
   const volume = { name: id, id: state.volumes.byName.get(id)?.id ?? 'first' };
   const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
-  const backups = [{ name: id, policy: { everyMs: 60_000, keep: {}, isLive: true, commands: null } }];
+  const backups = [
+    { name: id, policy: { everyMs: 60_000, keep: {}, isLive: true, commands: null } },
+  ];
   const parts = [{ name: id, replacedId: volume.id, source: null }];
   const earlier = state.volumes.backups.get(id)?.taskId;
   const prelude: Command[] = [
     ...(earlier ? [{ type: 'cancel', taskId: earlier, reason: '', force: true } as const] : []),
     register(node, { volumes: [volume], capabilities }),
     { type: 'applyManifest', application: '', parts: [], adopts: [], replace: false, backups },
-    verb === 'backup' ? { type: 'backUpVolume', id } : { type: 'restoreVolume', id, nodeId: node, parts },
-    { type: 'assign', pairs: [{ taskId: taskId(`${id}:${verb}:${state.queuedSeq + 1}`), nodeId: node }] },
+    verb === 'backup'
+      ? { type: 'backUpVolume', id }
+      : { type: 'restoreVolume', id, nodeId: node, parts },
+    {
+      type: 'assign',
+      pairs: [{ taskId: taskId(`${id}:${verb}:${state.queuedSeq + 1}`), nodeId: node }],
+    },
   ];
   return { prelude, id, epoch: epoch(state.epoch + 1) };
 }
@@ -137,7 +144,12 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   },
   recordVolumeBackup(state) {
     const begun = beginVolumeTask(state, 'backup');
-    return begun && { ...begun, last: { id: 'b', createdAt: 1, bytes: 1, volumeId: 'first', store: STORE.to } };
+    return (
+      begun && {
+        ...begun,
+        last: { id: 'b', createdAt: 1, bytes: 1, volumeId: 'first', store: STORE.to },
+      }
+    );
   },
   advanceRestore(state, { one }) {
     const begun = beginVolumeTask(state, 'restore');

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import { findKey } from '../../backups/keys.js';
 import type { Client } from '../../client/client.js';
+import { readRecoveryKeys } from '../../installer/recovery-keys.js';
 import { describeRestorePlan } from '../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
 import { formatBytes, printList, printResult, printStderr } from '../../terminal/output.js';
@@ -10,7 +11,7 @@ import { confirm } from '../lib/confirm.js';
 import { clusterNowMs } from '../lib/date.js';
 import { resolveId } from '../lib/names.js';
 import { omitUndefined } from '../lib/parse.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../lib/recovery-key.js';
+import { recoveryKeysOption } from '../lib/recovery-key.js';
 import { printLog } from './logs.js';
 import { formatBackups } from './stored-backups.js';
 
@@ -75,9 +76,7 @@ export const restoreCommand = (): Command =>
     );
 
 async function restore(client: Client, name: string, flags: RestoreFlags): Promise<void> {
-  const recoveryKeys = flags.recoveryKeyFile
-    ? readRecoveryKeys(flags.recoveryKeyFile)
-    : await readSavedKeys();
+  const recoveryKeys = readRecoveryKeys(flags.recoveryKeyFile ?? []);
   const id = await resolveId(client, 'volume', name, true);
   const plan = await client.volumes.planRestore(
     id,
@@ -103,8 +102,4 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
   const next =
     plan.services.length > 0 ? `. Its services are starting: ${plan.services.join(', ')}` : '';
   printResult(flags, plan, `restored ${names} on node ${plan.nodeId}${next}`);
-}
-
-async function readSavedKeys(): Promise<string[]> {
-  return [];
 }

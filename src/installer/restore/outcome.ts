@@ -1,12 +1,16 @@
 /** The last lines of a restore: what the user has now, what to check, and what to type next. */
+
 import type { ResponseOf } from '../../protocol/http.js';
+import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import { formatTime, pluralize } from '../../terminal/output.js';
 import type { ClusterApi } from '../api.js';
 import type { LedCluster, RestoreRecord } from '../facts.js';
 import { API_PORT } from '../layout.js';
+import { describeBlockedVolume } from './volumes.js';
 
 export interface Outcome {
-  readonly cluster: Pick<LedCluster, 'nodes' | 'volumes'>;
+  readonly cluster: Pick<LedCluster, 'nodes'>;
+  readonly volumes: readonly VolumeView[];
   readonly pendingTasks: number;
   readonly isPaused: boolean;
   /** The services and schedules that have the address of an old manager, such as `service shop.api`. */
@@ -52,14 +56,14 @@ export async function readOutcome(
   }
   const { tasks, paused } = await api.call('getCluster');
   const isPaused = paused.some(({ queue }) => queue === null);
-  return { cluster, stale, isPaused, pendingTasks: tasks.pending };
+  const { volumes } = await api.call('listVolumes');
+  return { cluster, volumes, stale, isPaused, pendingTasks: tasks.pending };
 }
 
 export function describeRestore(record: RestoreRecord, outcome: Outcome): string[] {
   const { cluster, stale, pendingTasks } = outcome;
   const time = formatTime(record.createdAt);
   const lost = cluster.nodes.filter(({ state }) => state === 'lost').map(({ id }) => id);
-  const unusable = cluster.volumes.filter(({ state }) => state !== 'ready').map(({ name }) => name);
   const checks = [
     record.isDrill
       ? `Look at the copy, for example with quorate tasks. It has ${pluralize(pendingTasks, 'pending task')}.`
@@ -70,8 +74,7 @@ export function describeRestore(record: RestoreRecord, outcome: Outcome): string
       `These definitions still have the addresses of the old managers: ${stale.join(', ')}. Run quorate apply with their files again.`,
     lost.length > 0 &&
       `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
-    unusable.length > 0 &&
-      `These volumes are not available: ${unusable.join(', ')}. quorate volumes says what each of them needs.`,
+    ...outcome.volumes.filter(({ state }) => state !== 'ready').map(describeBlockedVolume),
     'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true',
     record.isDrill
       ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'

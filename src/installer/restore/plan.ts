@@ -151,13 +151,18 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
         `These workers belong to another cluster than the backup does: ${listNames(strangers)}. Check that you have chosen the right backup. If you have, take these workers out of the file.`,
       ],
     };
+  const reinstalled = reached.filter(({ facts }) => !facts.hasData).map(({ name }) => name);
   const [founder, ...managers] = reached.filter(runsManager) as [Reached, ...Reached[]];
   const workers = reached.filter((machine) => !runsManager(machine));
   return {
     ...NOTHING,
     steps: [
       ...planPreparation(situation, reached, () => false),
-      { kind: 'restore', machine: founder, record: { ...backup, founder: founder.name } },
+      {
+        kind: 'restore',
+        machine: founder,
+        record: { ...backup, founder: founder.name, reinstalled },
+      },
       ...[...managers, ...workers].map(
         (machine): Step =>
           machine.facts.hasData

@@ -71,6 +71,7 @@ export const VolumeBackupStatusSchema = Type.Object({
     }),
   ),
 });
+/** The state of the backups of a volume, with its last good backup. */
 export type VolumeBackupStatus = Static<typeof VolumeBackupStatusSchema>;
 
 export const VolumeBackupsResponseSchema = Type.Object({ backups: Type.Array(StoredBackupSchema) });

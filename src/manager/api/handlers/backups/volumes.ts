@@ -65,7 +65,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
   const begin = async (name: string, caller: Caller | null | undefined): Promise<void> => {
     if (!inScope(caller?.queues, name)) throw volumeNotFound(name);
     await replica.read();
-    requireVolumeBackups(replica.state);
+    // A store needs the same cluster version as the commands for volumes do.
+    requireStore(replica.state);
   };
 
   return implement({

@@ -7,8 +7,8 @@ import { CALL_TIMEOUT_MS } from '../../connection/port.js';
 import type { Executor, ExecutorHooks } from '../../executors/executor.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import type { InstanceHost } from '../../services/instance.js';
-import type { ResultSource } from '../../task/results.js';
-import type { Volumes } from '../volumes.js';
+import type { Volumes } from '../../volumes/volumes.js';
+import type { ResultSource } from '../results.js';
 
 const RETRY_MS = 250;
 /** A store may take this long to join the parts of a large object. */

@@ -53,7 +53,7 @@ import { TaskLogs } from './task/logs.js';
 import { OutputPrinter } from './task/output-printer.js';
 import { Outbox } from './task/reports.js';
 import { ResultCache } from './task/result-cache.js';
-import { StdoutRelay } from './task/stdout-relay.js';
+import { prepareStdout } from './task/stdout-relay.js';
 import { TaskMeter } from './task/task-meter.js';
 import { Volumes } from './volumes/volumes.js';
 
@@ -250,10 +250,11 @@ export class Worker {
       this.#logger,
       options.printTaskOutput === true
         ? new OutputPrinter(
-            StdoutRelay.open() ?? process.stdout,
+            process.stdout,
             () => this.nodeId,
             this.#clock,
             this.#logger,
+            prepareStdout(),
           )
         : null,
     );
@@ -737,7 +738,7 @@ export class Worker {
     await this.#volumes.close();
     this.#secrets?.close();
     await this.#metrics?.close();
-    await this.#logs.printer?.close();
+    this.#logs.printer?.flush();
     await this.#identity.release();
     this.#unhook();
   }

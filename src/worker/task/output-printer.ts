@@ -4,7 +4,7 @@
  * A collector can be slow or gone. Its lines then wait in memory up to a limit, and further lines
  * are dropped and counted. A task never waits for the collector, and its own log loses nothing.
  */
-import { Writable } from 'node:stream';
+import type { Writable } from 'node:stream';
 import { StringDecoder } from 'node:string_decoder';
 import type { WallTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -13,7 +13,6 @@ import type { Logger } from '../../shared/logger.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
 import type { OutputCopy } from '../executors/output.js';
 import { getOwner } from './attempt.js';
-import { StdoutRelay } from './stdout-relay.js';
 
 /** How much may wait for the reader of stdout. */
 const MAX_WAITING_BYTES = 8 << 20;
@@ -25,7 +24,8 @@ const MAX_LINE_CHARS = 16 << 10;
 export class OutputPrinter {
   /** The number of lines that were dropped since the worker started. */
   droppedLines = 0;
-  readonly #stdout: Writable | StdoutRelay;
+  readonly #stdout: Writable;
+  readonly #beforeWrite: () => void;
   readonly #getNodeId: () => string;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -35,18 +35,19 @@ export class OutputPrinter {
   #droppedBefore: number | null = null;
 
   constructor(
-    stdout: Writable | StdoutRelay,
+    stdout: Writable,
     getNodeId: () => string,
     clock: Clock,
     logger: Logger,
+    beforeWrite: () => void = ignore,
   ) {
     this.#stdout = stdout;
+    this.#beforeWrite = beforeWrite;
     this.#getNodeId = getNodeId;
     this.#clock = clock;
     this.#logger = logger;
     // Without a listener, a closed pipe would end the process. Each write handles its own error.
-    if (stdout instanceof Writable && !stdout.listeners('error').includes(ignore))
-      stdout.on('error', ignore);
+    if (!stdout.listeners('error').includes(ignore)) stdout.on('error', ignore);
   }
 
   /** The first `printedBytes` of the output were printed by an earlier process of this worker. */
@@ -94,16 +95,11 @@ export class OutputPrinter {
     const [batch, lines, dropped] = [this.#batch, this.#batchLines, this.droppedLines];
     this.#batch = '';
     this.#batchLines = 0;
+    this.#beforeWrite();
     this.#stdout.write(Buffer.from(batch), (error) => {
       if (error) this.#drop(lines, error.message);
       else if (dropped === this.droppedLines) this.#reportRecovery();
     });
-  }
-
-  /** Waits briefly for the reader of stdout to take the last lines. */
-  async close(): Promise<void> {
-    this.flush();
-    if (this.#stdout instanceof StdoutRelay) await this.#stdout.close();
   }
 
   #drop(lines: number, reason: string): void {

@@ -1,5 +1,5 @@
 /*
- * Writes to the worker's stdout without ever waiting for it, and without changing its mode.
+ * Lets the worker write to its stdout without waiting for it, and without changing its mode.
  *
  * Whether a pipe blocks is a property that all its writers share. Suppose that a handler starts a
  * program that inherits stdout. Node.js then makes the pipe blocking, as the program expects. From
@@ -7,22 +7,28 @@
  * the program's own writes would fail with EAGAIN. A thread cannot do the waiting either, because a
  * process does not exit while one of Node's threads is stuck in a write.
  *
- * So a small child process writes to the shared pipe, and the worker writes to a private pipe of
- * that process. The output of tasks can fill the shared pipe, and then a `console.log` would block
- * too. While a relay is in use, `process.stdout` therefore writes through it. So does
- * `process.stderr` if it is the same pipe, as with `2>&1` or under systemd.
+ * So a small child process writes to the shared pipe, and `process.stdout` is diverted to a private
+ * pipe of that process. So is `process.stderr` if it is the same pipe, as with `2>&1` or under
+ * systemd. The streams belong to the whole process, so all its workers share one relay, which stays
+ * until the process ends.
+ *
+ * Docker and systemd kill the relay as soon as the worker has exited. The relay therefore confirms
+ * what it has printed, and an exiting process waits for that confirmation. This also keeps the stack
+ * trace of a crash behind the lines that led to the crash.
  *
  * Reasons: docs/decisions/worker.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
-import { fstatSync } from 'node:fs';
+import { fstatSync, readSync, writeSync } from 'node:fs';
 import type { Socket } from 'node:net';
+import type { Writable } from 'node:stream';
 import { isMainThread } from 'node:worker_threads';
-import { waitAtMost } from '../../client/retry.js';
 import { systemClock } from '../../shared/clock.js';
 
-/** How long a closing worker waits for the reader of its stdout. */
+/** How long an exiting process waits for the reader of its stdout. */
 const LAST_LINES_MS = 2000;
+/** A confirmation is the number of bytes that the relay has printed so far, as a double. */
+const COUNT_BYTES = 8;
 
 /**
  * The relay gets stdout as its descriptor 3, because Node.js would make the descriptors 0 to 2
@@ -33,104 +39,191 @@ const LAST_LINES_MS = 2000;
 const SCRIPT = `
 const write = require('node:util').promisify(require('node:fs').write);
 const worker = Number(process.argv[1]);
-let writes = 0;
-let seen = -1;
+let [printed, confirmed, seen, isConfirming] = [0, 0, -1, false];
 process.title = 'quorate stdout';
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
 setInterval(() => {
-  if (process.ppid !== worker && writes === seen) process.kill(process.pid, 'SIGKILL');
-  seen = writes;
+  if (process.ppid !== worker && printed === seen) process.kill(process.pid, 'SIGKILL');
+  seen = printed;
 }, ${LAST_LINES_MS}).unref();
+async function confirm() {
+  isConfirming = true;
+  while (confirmed < printed) {
+    const count = Buffer.alloc(${COUNT_BYTES});
+    confirmed = printed;
+    count.writeDoubleLE(confirmed);
+    await write(1, count).catch(() => {});
+  }
+  isConfirming = false;
+}
 (async () => {
   for await (let rest of process.stdin) {
     while (rest.length > 0) {
       const length = Math.max(rest.indexOf(10), rest.lastIndexOf(10, 4095)) + 1 || rest.length;
       try {
-        rest = rest.subarray((await write(3, rest, 0, length)).bytesWritten);
-        writes++;
+        const { bytesWritten } = await write(3, rest, 0, length);
+        rest = rest.subarray(bytesWritten);
+        printed += bytesWritten;
       } catch (error) {
         if (error.code !== 'EAGAIN') process.exit(1);
         await new Promise((resolve) => setTimeout(resolve, 2));
       }
     }
+    if (!isConfirming) confirm();
   }
 })();`;
 
-export class StdoutRelay {
-  readonly #streams = isSameFile(1, 2) ? [process.stdout, process.stderr] : [process.stdout];
-  /** null before the first write, and after the relay was killed. */
+type Done = (error?: Error | null) => void;
+
+/** A write that the relay's pipe has not taken completely. Later writes wait in their stream. */
+interface PendingWrite {
+  readonly stream: Writable;
+  rest: Buffer;
+  readonly done: Done;
+}
+
+/** Node.js has no public way to use a pipe synchronously, which an exiting process must do. */
+interface WithHandle {
+  readonly _handle?: { readonly fd: number; setBlocking?(is: boolean): void } | null;
+}
+const getDescriptor = (pipe: unknown): number => (pipe as WithHandle | null)?._handle?.fd ?? -1;
+
+let shared: StdoutRelay | undefined;
+
+/** Returns a function to call before each write to `process.stdout` that must not block. */
+export function prepareStdout(): () => void {
+  // A file does not block, and the stream of a thread only sends messages.
+  if (!isMainThread || fstatSync(1).isFile()) return () => {};
+  // On Windows, the mode belongs to this process alone.
+  if (process.platform === 'win32')
+    return () => (process.stdout as WithHandle)._handle?.setBlocking?.(false);
+  shared ??= new StdoutRelay();
+  return shared.divert;
+}
+
+class StdoutRelay {
+  readonly #streams: Writable[] = isSameFile(1, 2)
+    ? [process.stdout, process.stderr]
+    : [process.stdout];
+  readonly #pending: PendingWrite[] = [];
+  #wasDiverted = false;
+  /** null before the first write, and after the relay has ended. */
   #child: ChildProcess | null = null;
+  #sentBytes = 0;
+  #printedBytes = 0;
+  /** Set when the process exits. From then on, every write waits for the relay until this time. */
+  #exitDeadline: number | null = null;
 
-  /** Returns null if stdout cannot block: it is a file, or the stream of a thread. */
-  static open(): StdoutRelay | null {
-    return isMainThread && !fstatSync(1).isFile() ? new StdoutRelay() : null;
-  }
-
-  /** The number of bytes that wait in this process. */
-  get writableLength(): number {
-    return this.#child?.stdin?.writableLength ?? 0;
-  }
-
-  /** `done` gets an error if stdout is closed. */
-  write(bytes: Buffer, done: (error?: Error | null) => void): void {
-    try {
-      this.#child ??= this.#start();
-      (this.#child.stdin as Socket).write(bytes, done);
-    } catch (error) {
-      // The machine may have no processes or descriptors left. The next write tries again.
-      this.#child = null;
-      done(error as Error);
-    }
-  }
-
-  /** Waits briefly for the remaining lines to be printed, and ends the relay. */
-  async close(): Promise<void> {
-    const child = this.#child;
-    this.#child = null;
-    if (child !== null && child.exitCode === null) {
-      const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()));
-      child.ref();
-      child.stdin?.end();
-      await waitAtMost(systemClock, LAST_LINES_MS, exited);
-      // The pipe is still full, so the streams must go on avoiding it. They will start a new relay.
-      if (child.exitCode === null) return void child.kill('SIGKILL');
-    }
-    for (const stream of this.#streams)
-      if (stream._write === this.#writeForStream)
-        for (const method of ['_write', '_writev']) Reflect.deleteProperty(stream, method);
-  }
-
-  /** Calls back at once if it can, so that no line waits in the stream when the process exits. */
-  readonly #writeForStream = (
-    chunk: Buffer | string,
-    encoding: BufferEncoding,
-    done: () => void,
-  ): void => {
-    let isWaiting = false;
-    this.write(typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk, () => {
-      if (isWaiting) done();
+  constructor() {
+    process.on('exit', () => {
+      this.#exitDeadline = systemClock.nowMs() + LAST_LINES_MS;
+      this.#waitForLastLines(this.#exitDeadline);
     });
-    isWaiting = this.writableLength > 0;
-    if (!isWaiting) done();
+  }
+
+  /** Replaces only the lowest layer of the streams, because pm2 and test runners replace `write`. */
+  readonly divert = (): void => {
+    if (this.#wasDiverted) return;
+    this.#wasDiverted = true;
+    for (const stream of this.#streams) {
+      stream._write = (chunk, encoding, done) =>
+        this.#write({ stream, rest: toBuffer({ chunk, encoding }), done });
+      stream._writev = (chunks, done) =>
+        this.#write({ stream, rest: Buffer.concat(chunks.map(toBuffer)), done });
+    }
   };
 
-  #start(): ChildProcess {
-    const child = spawn(process.execPath, ['-e', SCRIPT, String(process.pid)], {
-      stdio: ['pipe', 'ignore', 'ignore', 1],
-      env: { ...process.env, NODE_OPTIONS: '' },
+  #write(write: PendingWrite): void {
+    if (this.#pending.push(write) === 1) this.#send();
+    if (this.#exitDeadline !== null) this.#waitForLastLines(this.#exitDeadline);
+  }
+
+  /** Sends as much as the relay's pipe takes. The next confirmation means that there is room again. */
+  #send(): void {
+    for (let write = this.#pending[0]; write !== undefined; write = this.#pending[0]) {
+      this.#child ??= this.#start();
+      if (this.#child === null) {
+        this.#writeDirectly();
+        return;
+      }
+      try {
+        const length = writeSync(getDescriptor(this.#child.stdin), write.rest);
+        write.rest = write.rest.subarray(length);
+        this.#sentBytes += length;
+      } catch {
+        // The pipe is full, or the relay has ended and its event is still to come.
+        this.#child.ref();
+        return;
+      }
+      if (write.rest.length === 0) this.#pending.shift()?.done();
+    }
+    this.#child?.unref();
+  }
+
+  /** Returns null if the machine has no processes or descriptors left. */
+  #start(): ChildProcess | null {
+    let child: ChildProcess;
+    try {
+      child = spawn(process.execPath, ['-e', SCRIPT, String(process.pid)], {
+        stdio: ['pipe', 'pipe', 'ignore', 1],
+        env: { ...process.env, NODE_OPTIONS: '' },
+        // A signal to the worker's process group must not end the relay, not even while it starts.
+        detached: true,
+      }).on('error', () => {});
+    } catch {
+      return null;
+    }
+    if (child.pid === undefined) return null;
+    [this.#sentBytes, this.#printedBytes] = [0, 0];
+    (child.stdin as Socket).unref();
+    (child.stdout as Socket)
+      .on('error', () => {})
+      .on('data', (counts: Buffer) => {
+        if (this.#child === child) this.#onConfirmed(counts);
+      })
+      .unref();
+    return child.on('exit', (_code, signal) => {
+      this.#child = null;
+      // A relay that exits by itself has found stdout closed. The streams will report that error.
+      if (signal === null) this.#writeDirectly();
+      else this.#send();
     });
-    const forget = (): void => {
-      if (this.#child === child) this.#child = null;
-    };
-    // A relay that exits by itself has found stdout closed, so a new relay would fail too.
-    child.on('error', forget).on('exit', (_code, signal) => signal !== null && forget());
-    child.unref();
-    (child.stdin as Socket).on('error', () => {}).unref();
+  }
+
+  #onConfirmed(counts: Buffer): void {
+    this.#printedBytes = counts.readDoubleLE(counts.length - COUNT_BYTES);
+    this.#send();
+  }
+
+  /** Gives the streams their own methods back, because a stdout that may block is better than none. */
+  #writeDirectly(): void {
     for (const stream of this.#streams)
-      Object.assign(stream, { _write: this.#writeForStream, _writev: null });
-    return child;
+      for (const method of ['_write', '_writev']) Reflect.deleteProperty(stream, method);
+    for (const { stream, rest, done } of this.#pending.splice(0))
+      stream._write(rest, 'buffer' as BufferEncoding, done);
+  }
+
+  #waitForLastLines(deadline: number): void {
+    const child = this.#child;
+    if (child === null) return;
+    const counts = Buffer.alloc(64 * COUNT_BYTES);
+    const pause = new Int32Array(new SharedArrayBuffer(4));
+    while (this.#pending.length > 0 || this.#printedBytes < this.#sentBytes) {
+      if (systemClock.nowMs() >= deadline) return;
+      try {
+        const length = readSync(getDescriptor(child.stdout), counts);
+        if (length === 0) return;
+        this.#onConfirmed(counts.subarray(0, length));
+      } catch (error) {
+        if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return;
+        Atomics.wait(pause, 0, 0, 1);
+      }
+    }
   }
 }
+
+const toBuffer = ({ chunk, encoding }: { chunk: Buffer | string; encoding: BufferEncoding }) =>
+  typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk;
 
 function isSameFile(first: number, second: number): boolean {
   const [a, b] = [fstatSync(first), fstatSync(second)];

@@ -18,6 +18,11 @@ const FIRST = Number(process.env['FIRST_SEED'] ?? 3);
 const SEEDS = Number(process.env['PREFETCH_SEEDS'] ?? 1);
 /** Further seeds run until each of these has happened to a prefetched attempt. */
 const EVENTS = ['assigned', 'started', 'handedBack', 'blocked', 'lost'];
+/**
+ * Prefetching gives way to other work, so it is rare when several clients keep the workers busy.
+ * Every fifth seed keeps that mixed load, and the other seeds have one client.
+ */
+const hasMixedLoad = (seed: number): boolean => seed % 5 === 3;
 
 slow.test('prefetching keeps its rules, and every promise about tasks', async (t) => {
   const totals = new Map(EVENTS.map((event) => [event, 0]));
@@ -27,7 +32,12 @@ slow.test('prefetching keeps its rules, and every promise about tasks', async (t
     const { failure, counts } = await runSeed(seed, {
       profile,
       faultsMs: 2000,
-      change: (plan) => ({ ...plan, quickBacklog: true, workers: Math.min(plan.workers, 2) }),
+      change: (plan) => ({
+        ...plan,
+        quickBacklog: true,
+        workers: Math.min(plan.workers, 2),
+        clients: hasMixedLoad(seed) ? plan.clients : 1,
+      }),
     });
     t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);
     for (const [event, total] of totals)

@@ -427,12 +427,16 @@ export class Workload {
           ...this.#drawPadding(id),
         };
         const run = { type: 'handler', name: 'work', input } as const;
-        await client.schedules.upsert(id, {
-          every: random.pick([1000, 1500, 5000]),
-          overlap: random.pick(['allow', 'skip', 'replace']),
-          catchUp: random.pick(['latest', 'all']),
-          task: { run, maxAttempts: 5, backoff: { delay: 50 } },
-        });
+        const every = random.pick([1000, 1500, 5000]);
+        const overlap = random.pick(['allow', 'skip', 'replace'] as const);
+        const drawn = random.pick(['latest', 'all'] as const);
+        // See `World.weekend`.
+        const catchUp = overlap === 'allow' && this.#world.hadWeekend ? 'latest' : drawn;
+        const isParallel = overlap === 'allow' && catchUp === 'all';
+        if (isParallel) this.#world.parallelCatchUpsUnderWay++;
+        const task = { run, maxAttempts: 5, backoff: { delay: 50 } };
+        await client.schedules.upsert(id, { every, overlap, catchUp, task });
+        if (isParallel) this.#world.parallelCatchUpsUnderWay--;
       } else if (what === 'pause') await client.schedules.pause(id);
       else if (what === 'resume') await client.schedules.resume(id);
       else if (what === 'remove') await client.schedules.delete(id);

@@ -118,6 +118,9 @@ export class World {
   /** The cluster has reached three voters, so it accepts work. */
   isOpen: boolean;
   #wallStartMs = 1_700_000_000_000;
+  hadWeekend = false;
+  /** How many upserts with `catchUp: 'all'` and `overlap: 'allow'` have not been confirmed. */
+  parallelCatchUpsUnderWay = 0;
 
   constructor(
     plan: Plan,
@@ -221,8 +224,16 @@ export class World {
     });
   }
 
-  /** Stops all managers and advances the date by a weekend. */
+  /**
+   * Advances the date by a weekend, while all managers are down. A schedule that catches up on all its
+   * runs in parallel would then submit 200,000 tasks, and the checkers would need hours for them. So
+   * a weekend is left out if such a schedule exists or is being saved, and none is saved afterwards.
+   */
   weekend(): void {
+    if (this.parallelCatchUpsUnderWay > 0) return;
+    for (const { catchUp, overlap } of this.oracle.state.schedules.values())
+      if (catchUp === 'all' && overlap === 'allow') return;
+    this.hadWeekend = true;
     this.note('it is 60 hours later');
     this.#wallStartMs += 60 * 3_600_000;
   }

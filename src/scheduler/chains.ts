@@ -15,14 +15,17 @@
  *   but then such a wait is shorter than the gap.
  * - A chain can alternate between handlers on different nodes. While the chain goes on, its earlier
  *   links therefore count for up to LINK_TTL_MS.
+ * - A pipeline can have each stage on a node of its own, and would wait once on each of them. So if
+ *   new kinds of links appear on two prefetching nodes in a row, the second link counts on all nodes.
  *
  * Reasons: docs/decisions/scheduling.md#prefetching.
  */
-import type { Requirements, TaskEntry } from '../cluster/state/entries.js';
+import type { NodeEntry, Requirements, TaskEntry } from '../cluster/state/entries.js';
+import { canEverFit } from '../cluster/state/fit.js';
 import { sameRequirements, waitsSinceMs } from '../cluster/state/queue.js';
 import { findQueue } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
-import type { TaskId } from '../model/ids.js';
+import type { NodeId, TaskId } from '../model/ids.js';
 import { isJob } from '../model/kind.js';
 import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS } from '../model/prefetch.js';
 import { schedulingQueueOf } from '../model/queue.js';
@@ -44,6 +47,8 @@ interface Link {
   readonly priority: number;
   dueAt: ClusterTime;
   placedAt: ClusterTime;
+  /** Until this time the link counts on all nodes, because its successor could go to any of them. */
+  spreadsUntil: ClusterTime;
 }
 
 export class Chains {
@@ -53,20 +58,25 @@ export class Chains {
   /** When the latest link was placed that is known to have overtaken a task. */
   #overtakenAt: ClusterTime = Number.NEGATIVE_INFINITY;
   #watchedUntil: ClusterTime = Number.NEGATIVE_INFINITY;
+  /** When each node last could have prefetched. */
+  readonly #candidateAt = new WeakMap<NodeEntry, ClusterTime>();
+  /** Where and when a link with new requirements was last placed on such a node. */
+  #latestStage: { readonly nodeId: NodeId; readonly at: ClusterTime } | null = null;
 
   constructor(state: ClusterState) {
     this.#state = state;
   }
 
   /** Called whenever a node could prefetch. PERF: in other clusters, a placement costs nothing here. */
-  watch(nowMs: ClusterTime): void {
+  watch(candidates: Iterable<{ readonly node: NodeEntry }>, nowMs: ClusterTime): void {
+    for (const { node } of candidates) this.#candidateAt.set(node, nowMs);
     this.#watchedUntil = nowMs + LINK_TTL_MS;
     const ttlMs = this.#overtakenAt > nowMs - PAUSE_MS ? LINK_TTL_MS : PAUSE_MS;
     this.#links = this.#links.filter(({ placedAt }) => placedAt > nowMs - ttlMs);
   }
 
   /** Called for each task that a plan places or prefetches. */
-  onPlaced(next: NextTask, nowMs: ClusterTime): void {
+  onPlaced(next: NextTask, node: NodeEntry, nowMs: ClusterTime): void {
     const { task, requirements } = next;
     if (nowMs > this.#watchedUntil || !isJob(task.options)) return;
     const dueAt = this.#getDueAt(next, nowMs);
@@ -79,6 +89,7 @@ export class Chains {
         link.priority === priority &&
         sameRequirements(link.requirements, requirements),
     );
+    const spreads = index < 0 && this.#recordStage(requirements, node, nowMs);
     const known = index < 0 ? undefined : this.#links.splice(index, 1)[0];
     const link = known ?? {
       requirements: withResources(requirements, requirements.options.resources),
@@ -87,19 +98,31 @@ export class Chains {
       priority,
       dueAt,
       placedAt: nowMs,
+      spreadsUntil: spreads ? nowMs + PAUSE_MS : 0,
     };
     link.dueAt = dueAt;
     link.placedAt = nowMs;
     if (this.#links.push(link) > MAX_LINKS) this.#links.shift();
   }
 
-  /** The requirements of the recent links whose successors would go before this waiting task. */
-  listOvertaking(next: NextTask, nowMs: ClusterTime): Requirements[] {
-    if (this.#links.length === 0) return [];
+  /** Returns true if the link looks like the next stage of a pipeline that moves from node to node. */
+  #recordStage(requirements: Requirements, node: NodeEntry, nowMs: ClusterTime): boolean {
+    const sinceMs = nowMs - MAX_LINK_WAIT_MS;
+    if ((this.#candidateAt.get(node) ?? Number.NEGATIVE_INFINITY) < sinceMs) return false;
+    if (this.#links.some((link) => sameRequirements(link.requirements, requirements))) return false;
+    const before = this.#latestStage;
+    this.#latestStage = { nodeId: node.id, at: nowMs };
+    return before !== null && before.nodeId !== node.id && before.at >= sinceMs;
+  }
+
+  /** Tells for a node whether it may get the successor of a link, which would go before this waiting task. */
+  findAwaited(next: NextTask, nowMs: ClusterTime): (node: NodeEntry) => boolean {
+    if (this.#links.length === 0) return () => false;
     const dueAt = this.#getDueAt(next, nowMs);
     const links = this.#links.filter((link) => this.#overtakes(link, next, dueAt));
     this.#overtakenAt = Math.max(this.#overtakenAt, links.at(-1)?.placedAt ?? this.#overtakenAt);
-    return links.map(({ requirements }) => requirements);
+    return (node) =>
+      links.some((link) => link.spreadsUntil > nowMs || canEverFit(node, link.requirements));
   }
 
   #overtakes(link: Link, { task, requirements }: NextTask, dueAt: ClusterTime): boolean {

@@ -386,7 +386,7 @@ export class Pass {
     const { nodes, reservations, chains } = this.#context;
     const { node } = indexed;
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
-    chains.onPlaced(next, this.#order.nowMs);
+    chains.onPlaced(next, node, this.#order.nowMs);
     this.#order.take();
     if (hasBetterNode(this.#context.state, task, node))
       this.#onOutliers.set(node, [...(this.#onOutliers.get(node) ?? []), task]);

@@ -118,7 +118,7 @@ export class Prefetcher {
       return [];
     const candidates = new Set(this.#findCandidates(commands, placed, nowMs));
     if (candidates.size === 0) return [];
-    chains.watch(nowMs);
+    chains.watch(candidates, nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
     const lessUrgent = this.#readWaiting(order, candidates, nowMs);
     const pairs: AssignedPair[] = [];
@@ -137,7 +137,7 @@ export class Prefetcher {
       const queues = this.#latestQueues.get(node) ?? [];
       if (queues.push(schedulingQueueOf(next.requirements)) > MAX_PREFETCHED_TASKS) queues.shift();
       this.#latestQueues.set(node, queues);
-      chains.onPlaced(next, nowMs);
+      chains.onPlaced(next, node, nowMs);
       order.take();
     }
     return pairs;
@@ -209,13 +209,9 @@ export class Prefetcher {
     mayPrefetch: boolean,
     nowMs: ClusterTime,
   ): Candidate | null {
-    const links = mayPrefetch ? this.#context.chains.listOvertaking(next, nowMs) : [];
+    const isAwaited = mayPrefetch ? this.#context.chains.findAwaited(next, nowMs) : null;
     for (const each of candidates) {
-      if (
-        mayPrefetch &&
-        this.#hasRoom(each, next, nowMs) &&
-        !links.some((link) => canEverFit(each.node, link))
-      ) {
+      if (isAwaited !== null && this.#hasRoom(each, next, nowMs) && !isAwaited(each.node)) {
         candidates.delete(each);
         candidates.add(each);
         return each;

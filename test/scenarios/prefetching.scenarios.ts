@@ -103,6 +103,28 @@ export const scenarios: Scenario[] = [
     }),
   ),
   {
+    name: 'a pipeline with each of its six stages on another node meets a backlog of quick mails',
+    max: { chainMs: 260, longestSeconds: 2 },
+    under: WITHOUT_LOADS,
+    async run(app) {
+      const { cluster, client } = app;
+      await Promise.all(range(900).map((n) => client.submit('mail', n)));
+      const work = () => cluster.sleep(3);
+      for (const n of range(6)) {
+        await app.startWorkers(1, { ...ONE_SLOT, handlers: { mail: work, [`stage${n}`]: work } });
+        await cluster.advance(1);
+      }
+      await cluster.advance(30);
+      const startedAt = cluster.now();
+      const pipeline = (async () => {
+        for (const n of LINKS) await client.run(`stage${n % 6}`, null);
+        return cluster.now();
+      })();
+      await app.finish('5s');
+      return { chainMs: (await pipeline) - startedAt };
+    },
+  },
+  {
     name: 'payments with one attempt run between quick mails that could crash the worker',
     // A crash loses the payment's result only if a mail starts before that result is stored.
     max: { longestSeconds: 1 },

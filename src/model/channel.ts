@@ -51,11 +51,16 @@ export interface Problem {
   readonly earlierMs: number;
   /** Since when the alert has had the level `bad` without a break, or null. */
   readonly badSince: ClusterTime | null;
+  /** Since when the alert has been only a warning, or null if the latest alert was `bad`. */
+  readonly warnSince: ClusterTime | null;
   /** Since when there has been no alert, or null while there is an alert. */
   readonly quietSince: ClusterTime | null;
   /** A `pending` problem has not lasted long enough to be announced. */
   readonly phase: 'pending' | 'open' | 'ended';
-  /** The first code, the highest level and the latest time with which the receiver was told, or null. */
+  /**
+   * The first code, the highest level and the latest time with which the receiver was told, or null.
+   * The level returns to `warn` when the problem has been only a warning for five minutes.
+   */
   readonly announced: {
     readonly code: AlertCode;
     readonly level: Alert['level'];
@@ -80,5 +85,8 @@ export interface Delivery {
 export function acceptsAlert(channel: ChannelSettings, { code, level, subject }: Alert): boolean {
   if (channel.format === 'heartbeat' || channel.exclude.includes(code)) return false;
   if (code === 'channelFailing' && subject === channel.name) return false;
-  return level === 'bad' || ALERT_KINDS[code].isSent || channel.include.includes(code);
+  // A code that is usually `bad` has the level `warn` in its harmless cases, which predict nothing.
+  const kind = ALERT_KINDS[code];
+  const predictsOutage = kind.level === 'warn' && kind.isSent;
+  return level === 'bad' || predictsOutage || channel.include.includes(code);
 }

@@ -287,7 +287,7 @@ type CommandBody =
   | { readonly type: 'addCa'; readonly ca: CertificateAuthority; readonly after: string | null }
   /** Removes all CAs but the newest. */
   | { readonly type: 'pruneCa' }
-  /** Sets the public key with which backups encrypt the CAs. */
+  /** Adds a notification channel, or replaces the channel with the same name. */
   | {
       readonly type: 'putChannel';
       readonly settings: ChannelSettings;
@@ -301,6 +301,7 @@ type CommandBody =
     >)
   /** `until` is a date. Null ends the mute. */
   | { readonly type: 'muteChannels'; readonly until: WallTime | null }
+  /** Sets the public key with which backups encrypt the CAs. */
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /**
    * Sets the store for backups, or removes it if `settings` is null. `publicKey` is the public half

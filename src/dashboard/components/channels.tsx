@@ -14,7 +14,7 @@ const COLUMNS: Column<ChannelView>[] = [
     cell: ({ state, mutedUntil }) => (
       <>
         <State of={COLOURS[state]}>{state}</State>
-        {mutedUntil !== null && <small>No messages until {formatDayTime(mutedUntil)}</small>}
+        {mutedUntil !== null && <small> (no messages until {formatDayTime(mutedUntil)})</small>}
       </>
     ),
   },

@@ -4,6 +4,7 @@ import { type Alert, createAlert } from '../../model/alert.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import type { Leadership } from '../leadership/leadership.js';
+import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 
 const MAX_NAMED_NODES = 5;
@@ -24,7 +25,9 @@ export function computeNodeProblemAlerts(
     const about = `nodes/${encodeURIComponent(id)}`;
     if (silentEngine !== undefined) {
       const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${silentEngine}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
-      silent.push(createAlert('engineSilent', id, text, about));
+      const alert = createAlert('engineSilent', id, text, about);
+      // People drain a node in order to stop or upgrade its engine.
+      silent.push(node.draining ? { ...alert, level: 'warn' } : alert);
     }
     const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
     if (first !== undefined) {
@@ -67,7 +70,10 @@ export function computeFirewallAlerts(
     });
 }
 
-/** If more than `maxNamed` nodes are lost, they share one alert. */
+/**
+ * If more than `maxNamed` nodes are lost, they share one alert. A node that was drained before it
+ * was switched off is lost too, but nothing is broken, so that node causes only a warning.
+ */
 export function computeLostNodeAlerts(
   { nodes }: ClusterState,
   scope: Scope,
@@ -75,17 +81,23 @@ export function computeLostNodeAlerts(
 ): Alert[] {
   const lost = [...nodes.values()]
     .filter(({ state, queues }) => state === 'lost' && isWithin(queues, scope))
-    .map(({ id }) => id)
-    .sort();
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
   if (lost.length <= maxNamed)
-    return lost.map((id) => {
-      const text = `A node is lost: ${id}. Work from a lost node is moved to other nodes.`;
-      return createAlert('nodeLost', id, text, `nodes/${encodeURIComponent(id)}`);
+    return lost.map((node) => {
+      const { id } = node;
+      const isIntended = isStoppedOnPurpose(node);
+      const text = isIntended
+        ? `A node is lost: ${id}. The node had been drained, or its worker had been asked to stop.`
+        : `A node is lost: ${id}. Work from a lost node is moved to other nodes.`;
+      const alert = createAlert('nodeLost', id, text, `nodes/${encodeURIComponent(id)}`);
+      return isIntended ? { ...alert, level: 'warn' } : alert;
     });
+  const ids = lost.map(({ id }) => id);
   const more = lost.length > MAX_NAMED_NODES ? ` and ${lost.length - MAX_NAMED_NODES} more` : '';
-  const names = `${lost.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
+  const names = `${ids.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
   const text = `${lost.length} nodes are lost: ${names}. Work from a lost node is moved to other nodes.`;
-  return [createAlert('nodeLost', null, text, 'nodes?text=lost')];
+  const alert = createAlert('nodeLost', null, text, 'nodes?text=lost');
+  return [lost.every(isStoppedOnPurpose) ? { ...alert, level: 'warn' } : alert];
 }
 
 /** Most nodes have fallen silent at once, so the leader waits before it declares them lost. */

@@ -136,7 +136,10 @@ export class LeaderNotifier {
     this.#observeAt =
       startedAt + Math.min((clock.nowMs() - startedAt) / MAX_BUSY_SHARE, MAX_PAUSE_MS);
     const keys = new Set(alerts.map(toProblemKey));
-    const lost = new Set(alerts.filter(({ code }) => code === 'nodeLost').map(toProblemKey));
+    // A dead node cannot report its low disk. But if it was stopped on purpose, its problem is over.
+    const lost = new Set(
+      alerts.filter(({ code, level }) => code === 'nodeLost' && level === 'bad').map(toProblemKey),
+    );
     return {
       nowMs: replica.clusterMs(),
       alerts,

@@ -87,6 +87,7 @@ const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem =
   appearedAt: [nowMs],
   earlierMs: 0,
   badSince: alert.level === 'bad' ? nowMs : null,
+  warnSince: alert.level === 'warn' ? nowMs : null,
   quietSince: null,
   phase: 'pending',
   announced: null,
@@ -94,8 +95,9 @@ const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem =
 
 function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
   const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
-  const problem = { ...before, alert, badSince, quietSince: null };
-  if (before.phase !== 'pending') return { ...problem, phase: 'open' };
+  const warnSince = alert.level === 'warn' ? (before.warnSince ?? nowMs) : null;
+  const problem = { ...before, alert, badSince, warnSince, quietSince: null };
+  if (before.phase !== 'pending') return withEasedLevel({ ...problem, phase: 'open' }, nowMs);
   if (before.quietSince !== null) {
     // After five quiet minutes, the earlier appearances count only towards the three in ten minutes.
     const isFresh = nowMs - before.quietSince >= QUIET_MS;
@@ -107,6 +109,17 @@ function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
   const last = problem.appearedAt.at(-1) ?? nowMs;
   if (isFlapping(problem, nowMs)) return { ...problem, phase: 'open', since: first };
   return nowMs - last >= LASTING_MS ? { ...problem, phase: 'open', since: last } : problem;
+}
+
+/**
+ * A low disk can keep a node's problem open for months. If that node dies, returns, and dies again a
+ * week later, the second death must be announced too. So the first death is forgotten once the
+ * problem has been only a warning for five minutes.
+ */
+function withEasedLevel(problem: Problem, nowMs: ClusterTime): Problem {
+  const { announced, warnSince } = problem;
+  if (announced?.level !== 'bad' || nowMs - (warnSince ?? nowMs) < QUIET_MS) return problem;
+  return { ...problem, announced: { ...announced, level: 'warn' } };
 }
 
 /**

@@ -19,6 +19,13 @@ export type Send = (
   signal: AbortSignal,
 ) => Promise<Response>;
 
+/**
+ * If a host has several addresses, Node.js abandons each address but the last after 250 ms. A distant
+ * receiver whose last address is an unreachable IPv6 address would then never get a message
+ * (https://github.com/nodejs/node/issues/54359).
+ */
+const CONNECT_ATTEMPT_MS = 2000;
+
 /** Follows no redirect, because a redirect could lead the authorization header to another host. */
 export const createHttpSend =
   (version: string): Send =>
@@ -32,6 +39,7 @@ export const createHttpSend =
       signal,
       // Messages are rare, so each gets a connection of its own, which cannot have gone stale.
       agent: false,
+      autoSelectFamilyAttemptTimeout: CONNECT_ATTEMPT_MS,
       headers: {
         ...headers,
         'user-agent': `Quorate/${version}`,

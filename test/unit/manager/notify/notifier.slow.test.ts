@@ -29,6 +29,32 @@ t.test('a good deploy is silent, and a dead node and its service share a message
   t.same(c.headings().slice(1), [['RESOLVED: node w1', 'RESOLVED: service web']]);
 });
 
+t.test('the maintenance of a drained node is silent, unless a channel asks for it', async (t) => {
+  const c = await NotifyingCluster.open();
+  await c.add('all', { include: ['nodeLost'] });
+  const listLevels = async () =>
+    (await c.services.call('getAlerts')).alerts.flatMap(({ code, level }) =>
+      code === 'nodeLost' || code === 'engineSilent' ? `${level} ${code}` : [],
+    );
+  await c.services.join('w1', 'a', 10, { silentEngine: '/run/docker.sock' });
+  await c.services.call('drainNode', { params: { id: 'w1' }, body: {} });
+  await c.elapse(100);
+  t.same(await listLevels(), ['warn engineSilent']);
+  c.services.kill('w1');
+  await c.elapse(100);
+  t.same(await listLevels(), ['warn nodeLost']);
+  t.same(c.headings(), []);
+  t.same(c.headings('all'), [['WARNING: node w1']]);
+
+  await loseNode(c, 'w2');
+  await c.elapse(100);
+  t.same(await listLevels(), ['bad nodeLost'], 'an accident is not hidden in the shared alert');
+  await c.services.call('drainNode', { params: { id: 'w2' }, body: {} });
+  await c.elapse(330);
+  t.same(await listLevels(), ['warn nodeLost']);
+  t.same(c.headings(), [['PROBLEM: node w2'], ['RESOLVED: node w2']]);
+});
+
 t.test('each of many failing nodes and queues is tracked by itself', async (t) => {
   const c = await NotifyingCluster.open();
   await c.add('ops', { exclude: ['noNodeReady'] });

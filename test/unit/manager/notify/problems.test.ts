@@ -82,6 +82,12 @@ t.test('a warning does not hide the outage that it has predicted', async (t) => 
   t.same(watch.messages, ['60 new node w1', '260 worse node w1']);
 });
 
+t.test('a lasting warning does not hide a second outage', async (t) => {
+  const low = alert('nodeDiskLow', 'w1');
+  const watch = new Watch().see(100, LOST).see(400, low).see(100, LOST).see(400);
+  t.same(watch.messages, ['60 new node w1', '560 worse node w1', '900 ended node w1']);
+});
+
 t.test('open problems are repeated daily, in one message', async (t) => {
   const watch = new Watch().see(600, DOWN).see(180_000, DOWN, LOST);
   t.same(watch.messages.slice(2), [

@@ -57,6 +57,8 @@ async function selectParts(): Promise<readonly Part[]> {
       all.find((part) => part.name === name) ??
       refuse(`no part is called ${name}. To see all parts, run make check LIST=1`),
   );
+  if (process.env['SEEDS'] && named.length > 0 && named.every(({ seeds }) => seeds === undefined))
+    refuse(`${names.join(', ')} takes no SEEDS. To run one test file with it, use make test-file`);
   const listsAll = values.list && values.tier === undefined;
   const selected = named.length > 0 ? named : listsAll ? all : takeTier(all, tier);
   return (
@@ -100,6 +102,6 @@ else if (isAboutRelease) {
   for (const name of ['PART_REPORT', 'MAKEFLAGS', 'ONLY', 'TIER', 'SHARD', 'ARGS', 'FILES'])
     delete process.env[name];
   const trustsRecord = !values.again && !process.env['CI'];
-  const options = { write, record, getHash, trustsRecord, foundSeedsFile: FOUND_SEEDS, reportFile };
+  const options = { write, record, getHash, trustsRecord, tier: values.tier, foundSeedsFile: FOUND_SEEDS, reportFile };
   process.exitCode = (await runParts(parts, options)) ? 0 : 1;
 }

@@ -21,6 +21,8 @@ export interface RunOptions {
   readonly getHash: (part: Part) => string;
   /** Whether a part that has already passed on this code is left out. */
   readonly trustsRecord: boolean;
+  /** The tier that the user has named, which decides the size of the parts. */
+  readonly tier?: string | undefined;
   /** The file to which a random seed is added when it fails. */
   readonly foundSeedsFile: string;
   /** A file to which a line with the outcome and duration of each part is added, for .ci/run. */
@@ -32,6 +34,7 @@ type Verdict = Pick<Run, 'outcome' | 'why' | 'seeds' | 'skippedTests'>;
 /** A failed part does not stop the others, so one run shows all failures. Returns true if none failed. */
 export async function runParts(parts: readonly Part[], options: RunOptions): Promise<boolean> {
   const { write, record, reportFile } = options;
+  const tier = options.tier === undefined ? '' : ` TIER=${options.tier}`;
   const lines: string[] = [];
   const counts = { passed: 0, skipped: 0, failed: 0 };
   for (const [at, part] of parts.entries()) {
@@ -55,7 +58,7 @@ export async function runParts(parts: readonly Part[], options: RunOptions): Pro
     if (reportFile !== undefined) appendFileSync(reportFile, `${lines.at(-1)}\n`);
     if (outcome === 'skipped') write(`=== SKIPPED ${part.name}: ${why}\n`);
     if (outcome === 'failed')
-      write(`=== FAILED ${part.name}: ${why}. To run it again: make check ONLY=${part.name}\n`);
+      write(`=== FAILED ${part.name}: ${why}. To run it again: make check ONLY=${part.name}${tier}\n`);
   }
   write(`\n${lines.join('\n')}\n`);
   if (lines.some((line) => line.startsWith('earlier')))

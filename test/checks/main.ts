@@ -102,6 +102,14 @@ else if (isAboutRelease) {
   for (const name of ['PART_REPORT', 'MAKEFLAGS', 'ONLY', 'TIER', 'SHARD', 'ARGS', 'FILES'])
     delete process.env[name];
   const trustsRecord = !values.again && !process.env['CI'];
-  const options = { write, record, getHash, trustsRecord, tier: values.tier, foundSeedsFile: FOUND_SEEDS, reportFile };
+  const options = {
+    write,
+    record,
+    getHash,
+    trustsRecord,
+    tier: values.tier,
+    foundSeedsFile: FOUND_SEEDS,
+    reportFile,
+  };
   process.exitCode = (await runParts(parts, options)) ? 0 : 1;
 }

@@ -52,7 +52,10 @@ t.test(
 t.test('a run that keeps going still fails, and reports every part', async (t) => {
   const { run, folder } = createRunner(t);
   const reportFile = join(folder, 'report');
-  const { isGood, output } = await run([part('one', FAIL), part('two', '')], { reportFile, tier: 'release' });
+  const { isGood, output } = await run([part('one', FAIL), part('two', '')], {
+    reportFile,
+    tier: 'release',
+  });
   t.equal(isGood, false);
   t.match(output, /FAILED one: exit code 3\..* make check ONLY=one TIER=release\n/);
   t.match(

@@ -58,7 +58,9 @@ export async function runParts(parts: readonly Part[], options: RunOptions): Pro
     if (reportFile !== undefined) appendFileSync(reportFile, `${lines.at(-1)}\n`);
     if (outcome === 'skipped') write(`=== SKIPPED ${part.name}: ${why}\n`);
     if (outcome === 'failed')
-      write(`=== FAILED ${part.name}: ${why}. To run it again: make check ONLY=${part.name}${tier}\n`);
+      write(
+        `=== FAILED ${part.name}: ${why}. To run it again: make check ONLY=${part.name}${tier}\n`,
+      );
   }
   write(`\n${lines.join('\n')}\n`);
   if (lines.some((line) => line.startsWith('earlier')))

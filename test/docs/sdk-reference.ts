@@ -88,7 +88,9 @@ function renderExport(
   const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
   const items = [...nodes]
     .filter((node) => !/^(#private|private |protected |constructor\(caller)/.test(node.getText()))
-    .map((node) => `- ${[renderMember(checker, node), describe(node)].filter(Boolean).join('<br>')}`);
+    .map(
+      (node) => `- ${[renderMember(checker, node), describe(node)].filter(Boolean).join('<br>')}`,
+    );
   return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
 }
 
@@ -98,7 +100,9 @@ function renderMember(checker: Checker, node: Node): string {
   const { type: annotation } = node as Node & { readonly type?: Node };
   const type = annotation && /\(typeof /.test(text) && checker.getTypeAtLocation(annotation);
   if (!type) return toCode(text);
-  return toCode(text.replace(annotation.getText(), checker.typeToString(type, undefined, WHOLE_TYPE)));
+  return toCode(
+    text.replace(annotation.getText(), checker.typeToString(type, undefined, WHOLE_TYPE)),
+  );
 }
 
 /** Matches the source of a type that is computed from a table or a schema, which a reader cannot see. */

@@ -6,6 +6,8 @@ import { type ObjectStore, readText } from './object-store.js';
 
 const MAX_MANIFEST_BYTES = 64 << 10;
 const PARALLEL_READS = 8;
+/** After a failover, the next backup may have a slightly earlier time, because clocks differ. */
+const MAX_CLOCK_SKEW_MS = 60_000;
 
 /** A backup or the remains of an upload, with the size of each object that the store has of it. */
 export interface BackupObjects {
@@ -123,6 +125,20 @@ export function chooseBackup(
     'backupAmbiguous',
     `the store has backups of ${clusters.size} clusters: ${choices.join(', ')}. Choose a cluster or a backup by its id`,
   );
+}
+
+/**
+ * The newest backup is chosen by its timeline and revision, and not by its time. If another backup of
+ * the same thing has a later time, this returns a warning for the user, and otherwise null.
+ */
+export function describeLaterBackup(refs: readonly BackupRef[], newest: BackupRef): string | null {
+  const { clusterId, volume } = newest.source;
+  const [later] = refs
+    .filter(({ source }) => source.clusterId === clusterId && source.volume?.name === volume?.name)
+    .filter(({ createdAt }) => createdAt > newest.createdAt + MAX_CLOCK_SKEW_MS)
+    .sort((a, b) => b.createdAt - a.createdAt);
+  if (later === undefined) return null;
+  return `the backup ${newest.id} is the furthest in the cluster's history, but ${later.id} has a later time. Either a clock was wrong, the managers' disks were rolled back, or the old cluster kept running after a restore. To use the backup with the later time, add --backup ${later.id}`;
 }
 
 /** The manifest goes first, so an interrupted deletion leaves nothing that looks like a backup. */

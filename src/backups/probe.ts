@@ -26,4 +26,4 @@ export async function probeStore(
 }
 
 export const describePruneFailure = (error: unknown): string =>
-  `backups are made, but old backups are not deleted, so the bucket will grow: ${(error as Error).message}`;
+  `backups are made, but the cleanup after them fails, so the bucket may grow: ${(error as Error).message}`;

@@ -46,12 +46,17 @@ export async function prune(
   const earlier = all.slice(start);
   const complete = earlier.filter(({ sizes }) => sizes.json && sizes.age).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
-  for (const { name, sizes } of earlier) {
-    if (sizes.upload !== undefined) {
+  try {
+    // The oldest backup goes first, because some buckets only refuse to delete young objects.
+    for (const { name, sizes } of earlier.toReversed())
+      if (!kept.has(name.id) && (sizes.json ?? sizes.age) !== undefined)
+        await deleteBackup(store, name);
+  } finally {
+    // Aborting an upload needs other permissions than deleting does, so neither depends on the other.
+    for (const { name } of earlier.filter(({ sizes }) => sizes.upload !== undefined)) {
       await store.abortUploads(toKey(name, 'age'));
       await store.delete(toKey(name, 'upload'));
     }
-    if (!kept.has(name.id)) await deleteBackup(store, name);
   }
   return complete.length - kept.size;
 }

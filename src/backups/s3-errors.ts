@@ -2,7 +2,7 @@ import { formatStore, parseStoreUrl, type StoreAddress } from '../model/backup.j
 import type { WallTime } from '../model/time.js';
 import { QuorateError } from '../protocol/errors.js';
 
-export type Action = 'list' | 'read' | 'write' | 'delete';
+export type Action = 'list' | 'read' | 'write' | 'delete' | 'abort';
 
 /** What the AWS SDK adds to an error for which the store has sent a response. */
 interface SdkError extends Error {
@@ -68,11 +68,12 @@ export function explainStoreError(
     return denied(
       `${store} has rejected the secret of the access key. Check AWS_SECRET_ACCESS_KEY`,
     );
+  const request = action === 'abort' ? 'list and abort multipart uploads' : `${action} objects`;
   if (response.statusCode === 403 || response.statusCode === 401)
     return denied(
-      `the access key may not ${action} objects in ${store} (${message}). Give the key that permission`,
+      `the access key may not ${request} in ${store} (${message}). Give the key that permission`,
     );
   return misconfigured(
-    `${store} answered a request to ${action} objects with the status ${response.statusCode} (${message}). Check that the endpoint is the store's S3 API, and that the bucket has space`,
+    `${store} answered a request to ${request} with the status ${response.statusCode} (${message}). Check that the endpoint is the store's S3 API, and that the bucket has space`,
   );
 }

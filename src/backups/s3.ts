@@ -159,7 +159,7 @@ export class S3Store implements ObjectStore {
 
   async abortUploads(key: string): Promise<void> {
     const { Bucket, Key } = this.#locate(key);
-    await this.#call('delete', async () => {
+    await this.#call('abort', async () => {
       // MinIO finds an upload only if the prefix is the upload's whole key.
       const list = new ListMultipartUploadsCommand({ Bucket, Prefix: Key });
       const { Uploads = [] } = await this.#client.send(list, this.#sendOptions);
@@ -198,7 +198,7 @@ export class S3Store implements ObjectStore {
   }
 
   async #call<Result>(action: Action, send: () => Promise<Result>): Promise<Result> {
-    if (this.#options.readOnly === true && (action === 'write' || action === 'delete'))
+    if (this.#options.readOnly === true && action !== 'list' && action !== 'read')
       throw new QuorateError(
         'storeAccessDenied',
         `this cluster is an independent copy of the cluster whose backups are in ${this.name}, so it never changes that store. To back up the copy, give it a store with another prefix`,

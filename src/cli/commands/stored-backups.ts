@@ -14,6 +14,7 @@ import {
   addChoiceOptions,
   type Catalog,
   type ChoiceFlags,
+  chooseAndWarn,
   createSourceCommand,
   type SourceFlags,
   withCatalog,
@@ -136,7 +137,7 @@ async function choose(
   { backup: id, cluster }: ChoiceFlags,
 ): Promise<StoredBackup> {
   const clusterId = cluster ?? (id === undefined ? catalog.ownClusterId : undefined);
-  const [backup] = await catalog.describe([chooseBackup(catalog.refs, { id, clusterId })]);
+  const [backup] = await catalog.describe([chooseAndWarn(catalog.refs, { id, clusterId })]);
   return backup as StoredBackup;
 }
 
@@ -145,7 +146,7 @@ function listNewest({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags): 
   const { clusterId } = chooseBackup(refs, { clusterId: cluster ?? ownClusterId }).source;
   const own = refs.filter(({ source }) => source.clusterId === clusterId);
   const volumes = new Set(own.map(({ source }) => source.volume?.name));
-  return Array.from(volumes, (volume) => chooseBackup(own, { volume }).id);
+  return Array.from(volumes, (volume) => chooseAndWarn(own, { volume }).id);
 }
 
 /** Yields the decrypted data. A backup of the state has a checksum of its own, which is checked too. */

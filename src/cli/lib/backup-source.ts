@@ -4,10 +4,12 @@ import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import {
+  type BackupChoice,
   chooseBackup,
   deleteBackup,
   describeBackup,
   describeBackups,
+  describeLaterBackup,
   listBackups,
 } from '../../backups/catalog.js';
 import { readCredentials } from '../../backups/credentials.js';
@@ -76,11 +78,19 @@ export function resolveAddress(to: string, { endpoint, region }: StoreFlags): St
   };
 }
 
+/** Like `chooseBackup`, but tells the user if it is doubtful which backup is the newest. */
+export function chooseAndWarn(refs: readonly BackupRef[], choice: BackupChoice): BackupRef {
+  const ref = chooseBackup(refs, choice);
+  const warning = choice.id === undefined ? describeLaterBackup(refs, ref) : null;
+  if (warning !== null) printStderr(`warning: ${warning}`);
+  return ref;
+}
+
 /** The backups in a store. */
 export interface Catalog {
   /** All backups under the prefix, newest first. */
   readonly refs: readonly BackupRef[];
-  /** The cluster that the command talks to, if the store has backups of that cluster. */
+  /** The cluster that the command talks to, unless it is a copy that only reads this store. */
   readonly ownClusterId: string | undefined;
   describe(refs: readonly BackupRef[]): Promise<StoredBackup[]>;
   readEncrypted(backup: StoredBackup): AsyncIterable<Uint8Array>;
@@ -107,12 +117,10 @@ export function withCatalog(
     );
   return withClient(flags, async (client) => {
     const all = await client.backups.list();
-    const { clusterId } = await client.cluster.get();
+    const { clusterId, backupStore } = await client.cluster.get();
     await work({
       refs: all,
-      ownClusterId: all.some(({ source }) => source.clusterId === clusterId)
-        ? clusterId
-        : undefined,
+      ownClusterId: backupStore?.isReadOnly === true ? undefined : clusterId,
       describe: async (refs) => all.filter((backup) => refs.includes(backup)),
       async *readEncrypted({ id }) {
         yield* await downloadBackup(flags, { id });
@@ -152,7 +160,7 @@ export async function withDownloadedBackup(
     process.once(signal, () => process.exit(128 + constants.signals[signal]));
   const file = join(directory, 'backup');
   await withStore(to, flags, async (store) => {
-    const ref = chooseBackup(await listBackups(store), {
+    const ref = chooseAndWarn(await listBackups(store), {
       id: flags.backup,
       clusterId: flags.cluster,
     });

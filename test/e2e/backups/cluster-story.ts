@@ -4,7 +4,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { PutObjectCommand } from '@aws-sdk/client-s3';
+import { CopyObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3';
 import { toKey } from '../../../src/backups/layout.js';
 import { QuorateClient, type StoredBackup } from '../../../src/client/index.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
@@ -147,6 +147,24 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       stdout: containing(created.id),
     });
     for (let index = 0; index < 20; index++) await client.cancel(`large-${index}`);
+  });
+
+  await t.test('verify does not pass off the backup of another cluster', async (t) => {
+    const last = await untilLast();
+    const copyOf = (key: string) => key.replace(last.source.clusterId, 'neighbour');
+    for (const kind of ['age', 'json'] as const) {
+      const key = toKey(last, kind);
+      const CopySource = `${BUCKET}/production/${key}`;
+      const Key = `production/shared/${copyOf(key)}`;
+      await real.s3.send(new CopyObjectCommand({ Bucket: BUCKET, CopySource, Key }));
+    }
+    proxy.decide = (request) => (/^(PUT|POST) .*\/state\//.test(request) ? 'deny' : 'pass');
+    await withCluster(['store', 'set', `${to}/shared`, ...firstKey]);
+    t.match(await withCluster(['verify', ...firstKey]), { code: 4, stderr: /backupNotFound/ });
+    t.match(await withCluster(['verify', '--cluster', 'neighbour', ...firstKey]), { code: 0 });
+    await withCluster(['store', 'set', to, ...firstKey]);
+    proxy.decide = () => 'pass';
+    await backups.create();
   });
 
   await t.test('the store is cut off, and later refuses deletions', async (t) => {

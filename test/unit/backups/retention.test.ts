@@ -1,4 +1,4 @@
-import { chooseBackup, listBackups } from '../../../src/backups/catalog.js';
+import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
 import { DEFAULT_RETENTION } from '../../../src/model/backup.js';
@@ -26,7 +26,7 @@ function createBucket() {
   };
   const backUp = (atMs: number) => prune(store, put(atMs), DEFAULT_RETENTION);
   const listTimes = async () => (await listBackups(store)).map(({ createdAt }) => createdAt);
-  return { store, put, backUp, listTimes };
+  return { objects, store, put, backUp, listTimes };
 }
 
 /** Makes a backup every 15 minutes for 40 days, the last at 23:45. */
@@ -79,4 +79,50 @@ t.test('a former leader that prunes late leaves the backups of its successor alo
   put(START + 3000);
   await prune(store, late, { last: 1, hourly: 0, daily: 0 });
   t.same(await listTimes(), [START + 3000, START + 2000, START + 1000]);
+});
+
+const ONLY_NEWEST = { last: 1, hourly: 0, daily: 0 };
+const deny = () => Promise.reject(new Error('denied'));
+
+t.test('backups expire although the key may not abort multipart uploads', async (t) => {
+  const { objects, store, put, listTimes } = createBucket();
+  put(START);
+  const unfinished = put(START + 1000);
+  const latest = put(START + 2000);
+  for (const name of [unfinished, latest]) objects.set(toKey(name, 'upload'), Buffer.from('x'));
+  for (const kind of ['age', 'json'] as const) objects.delete(toKey(unfinished, kind));
+  await t.rejects(prune({ ...store, abortUploads: deny }, latest, ONLY_NEWEST), /denied/);
+  t.same(await listTimes(), [START + 2000]);
+  t.ok(objects.has(toKey(unfinished, 'upload')), 'the parts can still be found later');
+});
+
+t.test('in a bucket that locks young objects, the old backups expire', async (t) => {
+  const { objects, store, put, listTimes } = createBucket();
+  put(START);
+  const locked = put(START + 1000);
+  const latest = put(START + 2000);
+  objects.set(toKey(latest, 'upload'), Buffer.from('x'));
+  const aborted: string[] = [];
+  const locking = {
+    ...store,
+    delete: (key: string) => (key.includes(locked.id) ? deny() : store.delete(key)),
+    abortUploads: async (key: string) => void aborted.push(key),
+  };
+  await t.rejects(prune(locking, latest, ONLY_NEWEST), /denied/);
+  t.same(await listTimes(), [START + 2000, START + 1000]);
+  t.same(aborted, [toKey(latest, 'age')], 'uploads are cleaned up all the same');
+});
+
+t.test('the user is warned if the newest backup does not have the latest time', async (t) => {
+  const { store, put } = createBucket();
+  const describe = async () => {
+    const refs = await listBackups(store);
+    return describeLaterBackup(refs, chooseBackup(refs));
+  };
+  put(START + 5000, '1.a');
+  put(START, '2.b');
+  t.equal(await describe(), null, 'clocks may differ a little');
+  put(START + HOUR_MS, '1.a');
+  const latest = put(START + DAY_MS, '1.a');
+  t.match(await describe(), new RegExp(`add --backup ${latest.id}$`));
 });

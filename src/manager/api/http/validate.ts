@@ -78,7 +78,9 @@ interface JsonSchema {
 function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
   if (schema.writeOnly) {
     const found = mismatch({ ...schema, writeOnly: false }, value, path);
-    return found && { ...found, reason: found.reason.replace(/, got .*/s, '') };
+    if (found === null) return null;
+    const reason = found.reason.replace(/^".*" does not match /s, 'the value does not match ');
+    return { ...found, reason: reason.replace(/, got .*/s, '') };
   }
   if (schema.anyOf !== undefined) return unionMismatch(schema, value, path);
   const fail = (reason: string): FieldProblem => ({ path, reason });

@@ -38,7 +38,8 @@ export function toProblemKey({ code, subject }: Pick<Alert, 'code' | 'subject'>)
   // The subject of `backupFailing` is the manager that makes the backups, which a failover changes.
   if (subject === null || kind === 'task' || kind === 'workflow' || code === 'backupFailing')
     return code;
-  const isOneProblem = kind === 'node' || kind === 'service' || kind === 'queue';
+  const isOneProblem =
+    kind === 'node' || kind === 'service' || kind === 'queue' || kind === 'volume';
   return `${isOneProblem ? kind : code} ${subject}`;
 }
 

@@ -82,6 +82,12 @@ t.test('a warning does not hide the outage that it has predicted', async (t) => 
   t.same(watch.messages, ['60 new node w1', '260 worse node w1']);
 });
 
+t.test('a failing backup of a volume is not resolved by becoming overdue', async (t) => {
+  const watch = new Watch().see(100, alert('volumeBackupFailing', 'db'));
+  watch.see(900, alert('volumeBackupOverdue', 'db'));
+  t.same(watch.messages, ['60 new volume db', '160 worse volume db']);
+});
+
 t.test('a lasting warning does not hide a second outage', async (t) => {
   const low = alert('nodeDiskLow', 'w1');
   const watch = new Watch().see(100, LOST).see(400, low).see(100, LOST).see(400);

@@ -104,6 +104,6 @@ export function describeBlockedVolume({ name, nodeId, state, backup }: VolumeVie
   const remedy =
     backup?.last || backup?.state === 'off'
       ? `run ${command}`
-      : `you can begin with an empty volume, because it has no known backup: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
+      : `look for its backups with quorate volumes backups ${name}. If the store has a backup, run ${command}. Otherwise you can begin with an empty volume: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
   return `The volume ${name} is ${state}, so its services are blocked. ${condition}${remedy}`;
 }

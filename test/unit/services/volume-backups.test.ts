@@ -98,6 +98,25 @@ t.test(
   },
 );
 
+t.test('a file that only reads a volume does not end its backups', async (t) => {
+  const c = await open();
+  const report = { command: ['report'], volumes: [{ name: 'db', readOnly: true }] };
+  await c.call('apply', { body: { name: 'shop', services: { report } } });
+  t.match(getRecord(c)?.policy, { isLive: true });
+});
+
+t.test('the plan of a restore names a copy that has survived on another node', async (t) => {
+  const c = await open(false);
+  c.disks.set('w1', []);
+  c.workers.get('w1')?.attempts.clear();
+  await c.join('w1', 'a');
+  const listWarnings = async () => (await c.call('planVolumeRestore', named('shop.db'))).warnings;
+  t.same(await listWarnings(), []);
+  c.disks.set('w2', [{ name: 'shop.db', id: 'newer' }]);
+  await c.join('w2', 'b');
+  t.match(await listWarnings(), [/node w2 has a copy of shop\.db/]);
+});
+
 t.test('a backup runs on a full node, and again after its interval', async (t) => {
   const c = await open(LIVE, 1);
   const first = getTask(c);

@@ -17,8 +17,10 @@ import {
 } from '../../../../cluster/queries/volume-backups.js';
 import {
   describeForeign,
+  findCopy,
   findVolumeProblem,
   hasForeign,
+  isHome,
 } from '../../../../cluster/queries/volumes.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
@@ -190,7 +192,7 @@ async function planRestore(
       `a restore of volume ${name} also affects the work of another team`,
     );
   checkNode(node, names, services);
-  const warnings: string[] = [];
+  const warnings = names.flatMap((each) => describeCopies(state, each));
   const parts = await Promise.all(
     names.map(async (each) => {
       const volume = state.volumes.byName.get(each);
@@ -232,6 +234,18 @@ async function planRestore(
       `the restore needs at least ${Math.ceil(neededMiB)} MiB beside the old data, but node ${node.id} has only ${freeMiB} MiB free`,
     );
   return { nodeId: node.id as NodeId, parts, services: services.map(({ id }) => id), warnings };
+}
+
+/** A restored cluster does not know that a volume was moved or restored after the cluster's backup. */
+function describeCopies(state: ClusterState, name: string): string[] {
+  const volume = state.volumes.byName.get(name);
+  return [...state.nodes.values()]
+    .filter((node) => inScope(node.queues, name) && findCopy(state, node, name) !== undefined)
+    .filter((node) => volume === undefined || !isHome(node, volume))
+    .map(
+      ({ id }) =>
+        `node ${id} has a copy of ${name} that may be newer than any backup. To use that copy instead, run quorate volumes move ${name} ${id} --allow-outdated`,
+    );
 }
 
 function chooseNode(replica: Replica, name: string, given: string | undefined): NodeEntry {

@@ -1,6 +1,7 @@
 /* The section `volumes` of a file (docs/guides/volumes.md#back-up-a-volume). */
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { isSame } from '../../../../cluster/queries/services.js';
+import { listServicesOn, listWrittenBy } from '../../../../cluster/queries/volume-backups.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { CommandOf, ManifestPart } from '../../../../model/command.js';
 import { formatExactDuration } from '../../../../model/durations.js';
@@ -45,9 +46,13 @@ export class VolumePolicies {
           if (!readOnly)
             this.#writers.set(name, [...(this.#writers.get(name) ?? []), part.settings.id]);
     const mounted = new Set(parts.flatMap(listVolumes));
-    // Several files without a name may mount one volume, and only that of its writer speaks for it.
-    for (const id of names.application === '' ? this.#writers.keys() : mounted)
-      this.#policies.set(id, null);
+    // Several files may mount one volume. A file that only reads the volume must not end the backups
+    // that the file of its writer has declared.
+    const hasStoredWriter = (id: string): boolean =>
+      listServicesOn(state, [id]).some((service) => listWrittenBy(service).includes(id));
+    for (const id of mounted)
+      if (this.#writers.has(id) || (names.application !== '' && !hasStoredWriter(id)))
+        this.#policies.set(id, null);
     for (const [name, { backup }] of Object.entries(manifest.volumes ?? {}))
       try {
         const id = names.toId('volume', name);

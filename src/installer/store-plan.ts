@@ -44,7 +44,7 @@ export function planStore(
       current?.region ??
       DEFAULT_REGION,
     everyMs: wanted.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
-    keep: { ...DEFAULT_RETENTION, ...wanted.keep },
+    keep: { ...getUnnamedRetention(current?.keep), ...wanted.keep },
   };
   const isSame =
     current !== null &&
@@ -55,6 +55,16 @@ export function planStore(
   if (isSame && !takesCredentials) return null;
   return { ...change, takesCredentials, needsKey: !isSamePlace(change, current ?? undefined) };
 }
+
+/**
+ * The numbers that the file does not name. Somebody may have raised those numbers by a command, for
+ * example to 90 daily backups. Going back to the default would then delete 60 backups.
+ */
+const getUnnamedRetention = (current: Retention = DEFAULT_RETENTION): Retention => ({
+  last: Math.max(DEFAULT_RETENTION.last, current.last),
+  hourly: Math.max(DEFAULT_RETENTION.hourly, current.hourly),
+  daily: Math.max(DEFAULT_RETENTION.daily, current.daily),
+});
 
 export const describeStoreChange = (change: StoreChange): string =>
   `Upload a backup to ${formatStore(change)} every ${formatExactDuration(change.everyMs)}, with the credentials ${change.takesCredentials ? 'in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY' : 'that the cluster has'}.`;

@@ -3,7 +3,7 @@ import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { finished, pipeline } from 'node:stream/promises';
-import { chooseBackup, describeBackup, listBackups } from '../../backups/catalog.js';
+import { chooseBackup, describeBackup, describeLaterBackup, listBackups } from '../../backups/catalog.js';
 import { decryptBackup, readBackup, readEncrypted } from '../../backups/download.js';
 import { findKey } from '../../backups/keys.js';
 import type { ObjectStore } from '../../backups/object-store.js';
@@ -12,7 +12,7 @@ import { BackupError, type BackupHeader } from '../../manager/backup/header.js';
 import { decrypt } from '../../manager/keys/recovery-key.js';
 import type { BackupRef } from '../../model/backup.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { formatTime, print } from '../../terminal/output.js';
+import { formatTime, print, printStderr } from '../../terminal/output.js';
 import type { RestoreRequest } from './plan.js';
 
 /** A backup that is complete, and that one of the user's keys opens. */
@@ -35,6 +35,8 @@ export async function fetchFromStore(
   const all = (await listBackups(store, clusterId)).filter(({ source }) => source.volume === null);
   const ref = chooseBackup(all, { id, clusterId });
   const series = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
+  const warning = id == null ? describeLaterBackup(all, ref) : null;
+  if (warning !== null) printStderr(`warning: ${warning}`);
   print(`Downloading the backup ${ref.id}, which was made at ${formatTime(ref.createdAt)}.`);
   try {
     const backup = await describeBackup(store, ref);

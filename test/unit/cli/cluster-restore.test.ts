@@ -146,5 +146,6 @@ t.test("the shell's credentials count only for a new store, or on request", asyn
   t.match(plan({ hasCredentials: false }), { ...fromShell, needsKey: false });
   t.match(plan({ everyMs: 1000 }), { ...fromCluster, needsKey: false, everyMs: 900_000 });
   t.match(plan({ keep: { ...DEFAULT_RETENTION, daily: 1 } }), { ...fromCluster, needsKey: false });
+  t.equal(plan({ keep: { ...DEFAULT_RETENTION, daily: 90 } }), null, 'no backup expires unasked');
   t.match(plan({ to: 's3://bucket/b' }), { ...fromCluster, needsKey: true });
 });

@@ -3,7 +3,12 @@ import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
 import { finished, pipeline } from 'node:stream/promises';
-import { chooseBackup, describeBackup, describeLaterBackup, listBackups } from '../../backups/catalog.js';
+import {
+  chooseBackup,
+  describeBackup,
+  describeLaterBackup,
+  listBackups,
+} from '../../backups/catalog.js';
 import { decryptBackup, readBackup, readEncrypted } from '../../backups/download.js';
 import { findKey } from '../../backups/keys.js';
 import type { ObjectStore } from '../../backups/object-store.js';

@@ -19,7 +19,7 @@ type Api = Pick<ClusterApi, 'call'>;
 /** Returns the errors of the restores that have failed. A later run tries those again. */
 export async function restoreVolumes(
   api: Api,
-  { reinstalled = [] }: RestoreRecord,
+  { reinstalled = [], isDrill }: RestoreRecord,
   keys: readonly string[],
 ): Promise<unknown[]> {
   const listLost = async (): Promise<VolumeView[]> =>
@@ -43,7 +43,7 @@ export async function restoreVolumes(
       const taskId =
         state === 'restoring'
           ? (backup?.taskId ?? null)
-          : await begin(api, name, lost, keys, tried);
+          : await begin(api, name, lost, { keys, isDrill }, tried);
       if (taskId !== null) await waitForTask(api, name, taskId);
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
@@ -57,13 +57,14 @@ export async function restoreVolumes(
   }
 }
 
+/** Returns the id of the task that restores the volume, or null if the restore is left to the user. */
 async function begin(
   api: Api,
   name: string,
   lost: readonly VolumeView[],
-  keys: readonly string[],
+  { keys, isDrill }: { readonly keys: readonly string[]; readonly isDrill: boolean },
   tried: Set<string>,
-): Promise<string> {
+): Promise<string | null> {
   const plan = await api.call('planVolumeRestore', { params: { id: name } });
   const survivor = plan.volumes.find(
     (each) => each.replaces && !lost.some((other) => other.name === each.name),
@@ -73,6 +74,20 @@ async function begin(
       'volumeConflict',
       `that would also replace the volume ${survivor.name}, which is not lost. If you want that, run quorate volumes restore ${name}`,
     );
+  if (plan.volumes.some(({ hasOtherCopy }) => hasOtherCopy))
+    throw new QuorateError(
+      'volumeConflict',
+      `${sanitize(plan.warnings.join('. Also, '))}. If you want the backup, run quorate volumes restore ${name}`,
+    );
+  // The service that loads a dump has the real cluster's environment. A database could then write to
+  // the real archive of its log, for example, and a rehearsal must never do that unasked.
+  if (isDrill && plan.volumes.some(({ isDump }) => isDump)) {
+    for (const each of plan.volumes) tried.add(each.name);
+    print(
+      `The drill does not load the dump of the volume ${name}, because that would start its service with the environment of the real cluster.`,
+    );
+    return null;
+  }
   for (const { name: each, backup } of plan.volumes) {
     tried.add(each);
     print(

@@ -103,6 +103,14 @@ export const RestorePlanSchema = Type.Object({
         ),
       ),
       backup: Nullable(StoredBackupSchema),
+      hasOtherCopy: Type.Boolean({
+        description:
+          'Whether another node has a copy of the volume, which may be newer than any backup',
+      }),
+      isDump: Type.Boolean({
+        description:
+          'Whether the backup is a dump, which a temporary instance of the service will load',
+      }),
       header: Nullable(
         Type.String({
           description:

@@ -115,6 +115,8 @@ t.test('the plan of a restore names a copy that has survived on another node', a
   c.disks.set('w2', [{ name: 'shop.db', id: 'newer' }]);
   await c.join('w2', 'b');
   t.match(await listWarnings(), [/node w2 has a copy of shop\.db/]);
+  const { volumes } = await c.call('planVolumeRestore', named('shop.db'));
+  t.match(volumes, [{ hasOtherCopy: true, isDump: false }]);
 });
 
 t.test('a backup runs on a full node, and again after its interval', async (t) => {

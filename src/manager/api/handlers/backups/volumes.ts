@@ -106,6 +106,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
         const volumes = parts.map(async ({ name, replaces, source }) => ({
           name,
           replaces,
+          hasOtherCopy: describeCopies(replica.state, name).length > 0,
+          isDump: source?.content === 'dump.gz',
           backup: source?.backup ?? null,
           header: source && (await readHeader(store, source.backup)).toString('base64'),
         }));

@@ -10,4 +10,6 @@ export const IMPOSSIBLE: readonly string[] = [
   'spec.ts: no test is refused because this is false: a.id === b.id',
   // A task without deadlines has returned before, so this only narrows the type.
   'submit.ts: no test makes this false: next !== null',
+  // `cancel` refuses only a task that is unknown or has finished, and never a pending task.
+  'tasks.ts: no test is refused because this is true: task.status.state === "pending"',
 ];

@@ -17,6 +17,14 @@ t.test('a channel that does not exist, or has another receiver by now', async ()
   c.refuses({ type: 'removeChannel', id: 'ops' }, notFound);
   c.refuses({ type: 'recordChannel', ...progress }, notFound);
   c.accepts(put('ops')).refuses({ type: 'recordChannel', ...progress }, notFound);
+  const current = {
+    type: 'recordChannel',
+    ...progress,
+    revision: c.one(put('new'), 'ok').revision,
+    id: 'new',
+  } as const;
+  c.accepts(current, { type: 'removeChannel', id: 'new' });
+  c.refuses(current, { ...notFound, id: 'new' });
 });
 
 t.test('a full list of channels still lets a channel be replaced', async () => {

@@ -155,6 +155,14 @@ t.test('a service is checked in every state of its rollout', async () => {
   for (const id of ['failed', 'back', 'gone']) refuse(id);
 });
 
+t.test('a service is checked if it begins to use the addresses of the managers', async () => {
+  const c = new Story().accepts(putService('web'));
+  const managers = { addresses: 'https://one:7700', paths: ['task/run/env/QUORATE_MANAGERS'] };
+  const part = { ...putService('web', { queue: 'other' }), managers } as Command;
+  c.refuses(part, { code: 'serviceConflict' });
+  c.refuses(file('', [part]), at(0, { code: 'serviceConflict' }));
+});
+
 t.test('a schedule from before explicit lost attempts is unchanged by saving it', async (t) => {
   const c = new Story();
   const stored = withOptions(putSchedule().schedule.task, { maxAttempts: 1, maxLostAttempts: 3 });

@@ -22,6 +22,29 @@ t.test('cancel, update and delete each need a task in the right state', async ()
   for (const command of [cancel('a'), update, deleteTask('a')]) c.refuses(command, missing);
 });
 
+t.test('a cancel that spares started tasks needs a task that has not started', async () => {
+  const c = new Story();
+  const command = { ...cancel('a'), unlessStarted: true } as const;
+  c.refuses(command, { code: 'taskNotFound', taskId: 'a' });
+  c.start('a').refuses(command, stale(/task a has started/));
+  c.report('a', 'released');
+  c.accepts(command);
+
+  c.register('n', { capabilities: { programs: true, handlers: ['work'], features: ['prefetch'] } });
+  const prefetched = { taskId: taskId('b'), nodeId: N, prefetched: true } as const;
+  c.accepts(submit('b')).one({ type: 'assign', pairs: [prefetched] }, 'assigned');
+  c.accepts({ ...command, taskId: prefetched.taskId });
+});
+
+t.test('before version 5, a cancel does not spare a started task', async () => {
+  const c = new Story();
+  for (const { state } of [c.leader, c.follower, c.restarted])
+    state.version = { number: 4, release: '0.7.0', next: null };
+  const command = { ...cancel('a'), unlessStarted: true } as const;
+  c.start('a').accepts(command).end('a', 'cancelled');
+  c.refuses(command, { code: 'taskFinished', state: 'cancelled' });
+});
+
 t.test('an update neither passes a deadline nor grows a full state', async () => {
   const c = new Story();
   c.accepts(submit('a', { startDeadline: c.at + 100 }), submit('b'));

@@ -16,6 +16,7 @@ import {
   putSchedule,
   putService,
   putToken,
+  retry,
   S,
   Story,
   stale,
@@ -30,6 +31,12 @@ const create = (node: string, isPinned = true): Command => ({
   isPinned,
 });
 const move = (node: string): Command => ({ type: 'moveVolume', id: 'v', nodeId: nodeId(node) });
+const restore = (node: string, replacedId: string | null): Command => ({
+  type: 'restoreVolume',
+  id: 'v',
+  nodeId: nodeId(node),
+  parts: [{ name: 'v', replacedId, source: null }],
+});
 const DELETE = { type: 'deleteVolume', id: 'v' } as const;
 const empty = (node: string) => register(node, { volumes: [] });
 const withCopy = (node: string) => register(node, { volumes: [{ name: 'v', id: '1' }] });
@@ -77,8 +84,11 @@ t.test('a volume is created only on a node that can keep it, and has no copy', a
 slow.test('the number of volumes is limited', async () => {
   const c = new Story();
   c.register('n', { volumes: times(MAX_VOLUMES, (i) => ({ name: `v${i}`, id: '1' })) });
-  c.refuses(create('n'), conflict(/which is the limit/));
+  for (const command of [create('n'), restore('n', null)])
+    c.refuses(command, conflict(/which is the limit/));
   c.accepts({ ...DELETE, id: 'v0' }, create('n'), empty('m')).accepts(create('m'));
+  // A restore that replaces a volume needs no room for another volume.
+  c.accepts(restore('m', c.state.volumes.byName.get('v')?.id ?? null));
 });
 
 t.test('a volume moves only to a node of its team that has a copy', async () => {
@@ -169,32 +179,32 @@ t.test('the volume of another cluster is not adopted, replaced or moved to', asy
   c.accepts(DELETE);
 });
 
-const restore = (node: string, replacedId: string | null): Command => ({
-  type: 'restoreVolume',
-  id: 'v',
-  nodeId: nodeId(node),
-  parts: [{ name: 'v', replacedId, source: null }],
-});
 const BACK_UP = { type: 'backUpVolume', id: 'v' } as const;
+const DECLARE_BACKUPS: Command = {
+  type: 'applyManifest',
+  application: '',
+  parts: [],
+  adopts: [],
+  replace: false,
+  backups: [{ name: 'v', policy: { everyMs: 1000, keep: {}, isLive: true, commands: null } }],
+};
+const LAST = { id: 'b', createdAt: 1, bytes: 1, volumeId: '1', store: 's' };
+/** The node `n` has the volume, and can back it up and restore it. */
+const KEEPER = register('n', {
+  volumes: [{ name: 'v', id: '1' }],
+  capabilities: { programs: true, handlers: [], features: ['volumeBackups'] },
+});
 
 t.test('only a ready volume that declares backups is backed up', async () => {
   const c = new Story();
   c.refuses(BACK_UP, { code: 'volumeNotFound', id: 'v' });
   c.accepts(withCopy('n')).refuses(BACK_UP, conflict(/declares no backups/));
-  const backups = [
-    { name: 'v', policy: { everyMs: 1000, keep: {}, isLive: true, commands: null } },
-  ];
-  c.accepts({
-    type: 'applyManifest',
-    application: '',
-    parts: [],
-    adopts: [],
-    replace: false,
-    backups,
-  });
+  c.accepts(DECLARE_BACKUPS);
   c.accepts(empty('n')).refuses(BACK_UP, conflict(/is missing on node n/));
-  const last = { id: 'b', createdAt: 1, bytes: 1, volumeId: '1', store: 's' };
-  c.refuses({ type: 'recordVolumeBackup', id: 'v', epoch: epoch(1), last }, conflict(/is over/));
+  c.refuses(
+    { type: 'recordVolumeBackup', id: 'v', epoch: epoch(1), last: LAST },
+    conflict(/is over/),
+  );
 });
 
 t.test(
@@ -218,3 +228,24 @@ t.test(
     c.accepts(done, done);
   },
 );
+
+t.test('the task of a backup cannot advance a restore, and is not retried', async () => {
+  const c = new Story().accepts(KEEPER, DECLARE_BACKUPS).accepts(BACK_UP);
+  const id = `v:backup:${c.state.queuedSeq}`;
+  const attempt = { id: 'v', epoch: c.run(id).state.epoch };
+  c.refuses({ type: 'advanceRestore', ...attempt, phase: 'loading' }, conflict(/is over/));
+  c.accepts({ type: 'recordVolumeBackup', ...attempt, last: LAST }).end(id, 'failed');
+  c.refuses(retry(id), { code: 'retryRejected', reason: /use quorate volumes backup/ });
+});
+
+t.test('a restore does not finish while a task still runs on the old volume', async () => {
+  const c = new Story().accepts(KEEPER).start('a', MOUNTS_V);
+  c.accepts(restore('n', '1')).run(`v:restore:${c.state.queuedSeq}`);
+  const done = { type: 'advanceRestore', id: 'v', epoch: c.state.epoch, phase: 'done' } as const;
+  c.accepts({ ...done, phase: 'loading' }).refuses(done, conflict(/have not been stopped/));
+  c.end('a', 'succeeded').accepts(done);
+});
+
+t.test('a volume that the cluster does not have can be restored', async () => {
+  new Story().accepts(restore('n', null));
+});

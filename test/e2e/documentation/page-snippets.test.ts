@@ -28,7 +28,7 @@ const blocksIn = (...languages: string[]): Block[] =>
 const RUNNER = `
 import * as quorate from 'quorate';
 import { Value } from 'typebox/value';
-import jobs from '../handlers.js';
+import jobs from './handlers.js';
 
 const managers = [process.argv[2]];
 const client = new quorate.QuorateClient({ managers });

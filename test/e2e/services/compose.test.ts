@@ -132,7 +132,7 @@ async function checkApplication(t: Test): Promise<void> {
   await t.test('only the port of nginx is open on every interface', async (t) => {
     t.match(
       (await release('one')).flatMap(({ notes = [], warnings = [] }) => [...notes, ...warnings]),
-      [{ code: 'portPublic', text: /tcp\/8080/ }],
+      [{ code: 'volumeNotBackedUp' }, { code: 'portPublic', text: /tcp\/8080/ }],
     );
     t.same(
       engine

@@ -121,7 +121,7 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
 
   await client.services.delete('db');
   await waitFor('the removal', async () => (await client.services.list()).length === 0);
-  t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready$/m });
+  t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready +none$/m });
   t.match(await cluster.cli('volumes', 'delete', 'db'), {
     code: 0,
     stdout: /^db is (being )?deleted/,

@@ -3,6 +3,7 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { formatManagers, MANAGERS_VARIABLE, mapAllTexts } from '../../../model/cluster-managers.js';
+import { stringifyJson } from '../../../model/json-numbers.js';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
@@ -109,7 +110,7 @@ export class DefinitionFile {
     this.#template = converted;
     this.content = this.#fillTemplate();
     // An env file may contain the text of the variable, which the leader must not fill in.
-    this.needsManagers ||= JSON.stringify(this.content).includes(MANAGERS_VARIABLE);
+    this.needsManagers ||= stringifyJson(this.content).includes(MANAGERS_VARIABLE);
   }
 
   /**

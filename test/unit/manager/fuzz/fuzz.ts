@@ -120,7 +120,9 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       for (const field of [nested(4180), new RawNumber('1e999')])
         for (const [name, input] of Object.entries(await prepareCalls())) {
           const { code } = await call(port, name as RouteName, addUnknownFields(input, field));
-          if (code !== 'ok') rejected.push(`${port.label}: ${name}: ${code}`);
+          // No backup of a volume is running, so a step that passes the validation is refused later.
+          const accepted = name === 'takeVolumeStep' ? 'volumeConflict' : 'ok';
+          if (code !== accepted) rejected.push(`${port.label}: ${name}: ${code}`);
         }
     // Over HTTP, only the leader serves the stream.
     const expected = workers.slice(1, 3).map(({ label }) => `${label}: watchAssignments: noLeader`);

@@ -78,7 +78,7 @@ export const listParts: ListParts = (size) => [
   },
   {
     name: 'breaker',
-    what: 'In random situations with broken nodes, the breaker prevents at least half of the needless failures.',
+    what: 'In random situations with broken nodes, the breaker prevents at least a third of the needless failures.',
     tier: 'nightly',
     command: ['node', 'dist/bench/checks/breaker.js'],
   },

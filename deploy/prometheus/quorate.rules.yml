@@ -277,6 +277,14 @@ groups:
         expr: >-
           max by (cluster) (quorate_proxy_silent_seconds or (cluster:quorate_proxy_silent_seconds:held and on (cluster) changes(quorate_raft_term[2m]) > 0))
           or (cluster:quorate_proxy_silent_seconds:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_volume:quorate_volume_backup_failing:held
+        expr: >-
+          max by (cluster, volume) (quorate_volume_backup_failing)
+          or (cluster_volume:quorate_volume_backup_failing:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+      - record: cluster_volume:quorate_volume_backup_overdue:held
+        expr: >-
+          max by (cluster, volume) (quorate_volume_backup_overdue)
+          or (cluster_volume:quorate_volume_backup_overdue:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
       - alert: QuorateServiceDown
         expr: >-
           cluster_service:quorate_service_healthy_instances:held == 0
@@ -329,6 +337,21 @@ groups:
         annotations:
           summary: 'The proxy of cluster {{ $labels.cluster }} has stopped fetching its routes'
           runbook_url: docs/operations/runbook.md#quorateproxysilent
+      - alert: QuorateVolumeBackupFailing
+        # A failed backup is tried again within five minutes, so a single failure raises no alert.
+        expr: cluster_volume:quorate_volume_backup_failing:held == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The backups of volume {{ $labels.volume }} of cluster {{ $labels.cluster }} are failing'
+          runbook_url: docs/operations/runbook.md#quoratevolumebackupfailing
+      - alert: QuorateVolumeBackupOverdue
+        # This alert replaces the alert above, so it has no delay in which both would be silent.
+        expr: cluster_volume:quorate_volume_backup_overdue:held == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'The backup of volume {{ $labels.volume }} of cluster {{ $labels.cluster }} is overdue'
+          runbook_url: docs/operations/runbook.md#quoratevolumebackupoverdue
 
   - name: quorate-workers
     rules:

@@ -554,6 +554,24 @@ tests:
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateProxySilent", alertstate="firing", cluster="c", severity="critical"}', value: 1 }
 
+  - name: the backups of a volume fail, become overdue, and then succeed; another volume fails only once
+    interval: 1m
+    input_series:
+      - *healthy
+      - { series: 'quorate_volume_backup_failing{cluster="c", name="m1", volume="db"}', values: '1x29 0x30' }
+      - { series: 'quorate_volume_backup_overdue{cluster="c", name="m1", volume="db"}', values: '0x29 1x9 0x20' }
+      - { series: 'quorate_volume_backup_failing{cluster="c", name="m1", volume="files"}', values: '0x14 1x6 0x40' }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 20m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateVolumeBackupFailing", alertstate="firing", cluster="c", severity="warning", volume="db"}', value: 1 }
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 30m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateVolumeBackupOverdue", alertstate="firing", cluster="c", severity="critical", volume="db"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 41m, exp_samples: [] }
+
   - name: a rollout fails, another is rolled back, and a third completes
     interval: 30s
     input_series:

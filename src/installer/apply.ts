@@ -53,7 +53,7 @@ import { openRelease } from './release.js';
 import { describeRestore, readOutcome } from './restore/outcome.js';
 import { findUnfinished } from './restore/plan.js';
 import { Restore, type RestoreOptions } from './restore/restore.js';
-import { restoreVolumes } from './restore/volumes.js';
+import { LostVolumes } from './restore/volumes.js';
 import { getApiUrl } from './settings.js';
 import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
@@ -329,9 +329,14 @@ async function finish(
     describeOutcome(restored === null ? cluster : { ...cluster, volumes: [] });
     await logIn(context, cluster.id, runner.firstToken);
     if (restored !== null) {
-      const keys = readRecoveryKeys(context.recoveryKeyFiles);
-      errors.push(...(await restoreVolumes(api, restored, keys)).map(formatError));
-      await finishRestore(context, cluster, restored, errors.length === 0);
+      const volumes = new LostVolumes(api, restored, {
+        machines: context.file.machines,
+        lostNodes: context.restore?.lostNodes ?? [],
+        keys: readRecoveryKeys(context.recoveryKeyFiles),
+        keyFiles: context.recoveryKeyFiles,
+      });
+      errors.push(...(await volumes.restore()).map(formatError));
+      await finishRestore(context, cluster, restored, volumes, errors.length === 0);
       return failIfAny(errors);
     }
   }
@@ -348,9 +353,10 @@ async function finishRestore(
   { api, hosts }: RunContext,
   cluster: LedCluster,
   record: RestoreRecord,
+  volumes: LostVolumes,
   isComplete: boolean,
 ): Promise<void> {
-  const outcome = await readOutcome(api, cluster, record);
+  const outcome = await readOutcome(api, cluster, record, await volumes.describeBlocked());
   if (outcome.isPaused) for (const line of describeRestore(record, outcome)) print(line);
   // This comes last, so that --restore is accepted until a run has done everything, or until the
   // user has resumed the cluster without the machines that are missing.

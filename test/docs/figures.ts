@@ -134,6 +134,14 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ['milliseconds', 'Quorate', 'etcd', 'ratio'],
     row(`${kills} kills`, quorate, etcd, ratio),
   ],
+  'volume-backups': ({ mib, files, workerPeak, restoreSeconds, ...times }) => [
+    [`${count(mib)} MiB in ${count(files)} files`, 'Quorate', 'the pipe', 'ratio'],
+    row('a backup, seconds', times.seconds, times.pipeSeconds, times.overPipe),
+    ['a restore, seconds', number(restoreSeconds), '', ''],
+    ["the worker's peak before the first backup, MiB", number(workerPeak.idleMiB), '', ''],
+    ["the worker's peak after the backups, MiB", number(workerPeak.backupMiB), '', ''],
+    ["the worker's peak after the restore, MiB", number(workerPeak.restoreMiB), '', ''],
+  ],
   idle: ({ results }) => [
     ['', 'managers', 'workers', 'CPU milliseconds a second'],
     ...results.map(({ name, managers, workers, cpuMsPerSecond }) => [

@@ -55,6 +55,10 @@ interface Results {
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
   nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
   python: { version: string; rows: Beside<'celery'>[] };
+  'volume-backups': Record<'mib' | 'files' | 'restoreSeconds', number> &
+    Record<'seconds' | 'pipeSeconds' | 'overPipe', Series> & {
+      workerPeak: Record<'idleMiB' | 'backupMiB' | 'restoreMiB', number>;
+    };
   failover: { kills: number } & Beside<'etcd'>;
   idle: {
     results: { name: string; managers: number; workers: number; cpuMsPerSecond: number[] }[];

@@ -36,12 +36,18 @@ services:
     volumes: [{ name: data }]
     constraints: [{ label: disk, operator: in, values: [ssd] }]
     update: { minHealthyTime: 1s }
+  uploads:
+    run: [sleep, '3600']
+    volumes: [{ name: uploads }]
+    constraints: [{ label: disk, operator: notIn, values: [ssd] }]
+    update: { minHealthyTime: 1s }
   legacy:
     run: [sleep, '3600']
     env: { MANAGERS: 'https://10.0.0.1:7101' }
     update: { minHealthyTime: 1s }
 volumes:
   data: { backup: { live: true } }
+  uploads: { backup: { live: true } }
 `;
 
 const until = <Value>(what: string, look: () => Promise<Value>) =>
@@ -158,6 +164,7 @@ await runInBed(async (bed) => {
     await quorate('secrets', 'set', 'shop', '--from', 'secrets.env');
     await quorate('apply', 'shop.yaml');
     t.same(await readStarts(), [toStart([a1, a2, a3])]);
+    await quorate('volumes', 'backup', 'shop.uploads');
     await submit('done', 'true');
     for (const id of ['long-1', 'long-2', 'long-3']) await submit(id, 'sleep', '3600');
     await quorate('backup', 'now');
@@ -267,7 +274,11 @@ await runInBed(async (bed) => {
     t.equal(timelines.size, 2, 'the store has seen only one restored cluster');
     t.same(await listJobs(), acknowledged.toSorted());
     t.same(await readJson('tasks', '--state', 'running'), [], 'the cluster is paused');
-    t.match(await readJson('volumes'), [{ name: 'shop.data', state: 'ready' }]);
+    t.match(await readJson('volumes'), [
+      { name: 'shop.data', state: 'ready', nodeId: 'w1' },
+      // The agent that had this volume has a successor with another name.
+      { name: 'shop.uploads', state: 'ready', nodeId: /^n[23]$/ },
+    ]);
     await expectNoKey(t, n1, n2, n3, w1);
 
     await quorate('resume');
@@ -282,7 +293,7 @@ await runInBed(async (bed) => {
     const moved = await apply(second, ['--recovery-key-file', 'key', '--update-credentials']);
     t.match(moved, { code: 0, stdout: /Backups go to/ });
     await submit('after-the-first-restore', 'sleep', '3600');
-    await quorate('volumes', 'backup', 'shop.data');
+    for (const name of ['shop.data', 'shop.uploads']) await quorate('volumes', 'backup', name);
     await quorate('backup', 'now');
   });
 

@@ -3,8 +3,10 @@ import { execFileSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../src/client/index.js';
+import { createRecoveryKey } from '../../src/manager/keys/recovery-key.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { Worker } from '../../src/worker/worker.js';
+import { STORE } from '../backups/examples.js';
 import { temporary } from '../e2e/cluster.js';
 import t from '../exact-tap.js';
 import {
@@ -432,6 +434,36 @@ situation('a bad release is rolled back', {}, async (cluster, seen) => {
   seen.fires('ServiceRolloutFailed');
   await cluster.run(60);
   seen.fires();
+});
+
+situation('the backups of a volume keep failing', {}, async (cluster, seen) => {
+  await cluster.join('w1', 'a');
+  const declare = (backup: object | false) =>
+    cluster.call('apply', {
+      body: {
+        services: { db: { command: ['serve'], volumes: [{ name: 'db' }] } },
+        volumes: { db: { backup } },
+      },
+    });
+  await declare({ live: true, every: '10m' });
+  const { to, credentials } = STORE;
+  await cluster.call('setBackupStore', {
+    body: { to, credentials, every: '1d', recoveryPublicKey: createRecoveryKey().publicKey },
+  });
+  const failBackups = async (): Promise<void> => {
+    for (const { taskId, volumeTask } of [...(cluster.workers.get('w1')?.attempts.values() ?? [])])
+      if (volumeTask !== undefined) await cluster.crash(taskId);
+  };
+  await cluster.run(10, failBackups);
+  seen.neverFired();
+  await cluster.run(10, failBackups);
+  // The managers of this test make no backups of the cluster's own state either.
+  seen.fires('VolumeBackupFailing', 'BackupOverdue');
+  await cluster.run(12, failBackups);
+  seen.fires('VolumeBackupOverdue', 'BackupOverdue');
+  await declare(false);
+  await cluster.run(1);
+  seen.fires('BackupOverdue');
 });
 
 situation('the proxy stops fetching its routes', {}, async (cluster, seen) => {

@@ -24,6 +24,7 @@ interface ApplyFlags extends Flags {
   readonly cluster?: string;
   readonly drill?: boolean;
   readonly withSecrets?: boolean;
+  readonly lost?: string[];
   readonly yes?: boolean;
 }
 
@@ -77,6 +78,11 @@ const apply = (): Command =>
       'with --restore: make an independent copy, which cannot disturb the original cluster',
     )
     .option('--with-secrets', 'with --drill: also give the copy the values of the secrets')
+    .option(
+      '--lost <name>',
+      'with --restore: this worker is gone for good, so restore its volumes on the machines of the file (repeatable)',
+      (name: string, names: string[] = []) => [...names, name],
+    )
     .option('--yes', 'with --restore: confirm that the old cluster is off for good')
     .option(
       '--update-credentials',
@@ -171,8 +177,10 @@ const login = (): Command =>
     });
 
 function toRestoreOptions(flags: ApplyFlags) {
-  const { restore, backup, cluster, drill, withSecrets, yes } = flags;
-  const stray = Object.entries({ backup, cluster, drill }).find(([, value]) => value !== undefined);
+  const { restore, backup, cluster, drill, withSecrets, lost, yes } = flags;
+  const stray = Object.entries({ backup, cluster, drill, lost }).find(
+    ([, value]) => value !== undefined,
+  );
   if (restore !== true && stray !== undefined)
     throw new UsageError(`--${stray[0]} needs --restore`);
   if (withSecrets === true && drill !== true)
@@ -183,6 +191,7 @@ function toRestoreOptions(flags: ApplyFlags) {
     clusterId: cluster,
     isDrill: drill === true,
     withSecrets: withSecrets === true,
+    lostNodes: lost ?? [],
     confirm: async (question: string) => yes === true || (await confirm(question)),
   };
 }

@@ -2,7 +2,7 @@ import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import { formatBackupStatus } from '../../protocol/volume-text.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count } from '../text.js';
+import { clusterNow, count } from '../text.js';
 import { ErrorMessage, Section, State } from './common.js';
 import { byApplication, type Column, nodeColumn, Table } from './table.js';
 
@@ -59,7 +59,11 @@ const listColumns = (showsNodes: boolean): Column<VolumeView>[] => [
   {
     title: 'Last backup',
     isLabelled: true,
-    cell: ({ backup }) => formatBackupStatus(backup, Date.now()),
+    cell: ({ backup }) => (
+      <span class={backup?.state === 'overdue' || backup?.state === 'failing' ? 'error' : ''}>
+        {formatBackupStatus(backup, clusterNow())}
+      </span>
+    ),
   },
   {
     title: 'Used by',

@@ -1,16 +1,15 @@
 /** The last lines of a restore: what the user has now, what to check, and what to type next. */
 
 import type { ResponseOf } from '../../protocol/http.js';
-import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import { formatTime, pluralize } from '../../terminal/output.js';
 import type { ClusterApi } from '../api.js';
 import type { LedCluster, RestoreRecord } from '../facts.js';
 import { API_PORT } from '../layout.js';
-import { describeBlockedVolume } from './volumes.js';
 
 export interface Outcome {
   readonly cluster: Pick<LedCluster, 'nodes'>;
-  readonly volumes: readonly VolumeView[];
+  /** What the user can do about each volume that is not ready. */
+  readonly blockedVolumes: readonly string[];
   readonly pendingTasks: number;
   readonly isPaused: boolean;
   /** The services and schedules that have the address of an old manager, such as `service shop.api`. */
@@ -40,6 +39,7 @@ export async function readOutcome(
   api: ClusterApi,
   cluster: LedCluster,
   record: RestoreRecord,
+  blockedVolumes: readonly string[],
 ): Promise<Outcome> {
   const isStale = (definition: unknown) =>
     hasOldAddress(definition, record.managers, cluster.managers);
@@ -56,8 +56,7 @@ export async function readOutcome(
   }
   const { tasks, paused } = await api.call('getCluster');
   const isPaused = paused.some(({ queue }) => queue === null);
-  const { volumes } = await api.call('listVolumes');
-  return { cluster, volumes, stale, isPaused, pendingTasks: tasks.pending };
+  return { cluster, blockedVolumes, stale, isPaused, pendingTasks: tasks.pending };
 }
 
 export function describeRestore(record: RestoreRecord, outcome: Outcome): string[] {
@@ -74,7 +73,7 @@ export function describeRestore(record: RestoreRecord, outcome: Outcome): string
       `These definitions still have the addresses of the old managers: ${stale.join(', ')}. Run quorate apply with their files again.`,
     lost.length > 0 &&
       `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
-    ...outcome.volumes.filter(({ state }) => state !== 'ready').map(describeBlockedVolume),
+    ...outcome.blockedVolumes,
     'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true',
     record.isDrill
       ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'

@@ -33,6 +33,8 @@ import { fetchFromStore, findNewest, openFromFile, type RestoreSource } from './
 export interface RestoreOptions extends RestoreRequest {
   /** Whether a drill gets the values of secrets. A real restore always gets them. */
   readonly withSecrets: boolean;
+  /** The workers that are not in the file, and that the user has declared lost with --lost. */
+  readonly lostNodes: readonly string[];
   /** Resolves with whether the user agrees. */
   confirm(question: string): Promise<boolean>;
 }
@@ -62,12 +64,21 @@ export class Restore {
       throw new UsageError(
         `--restore: ${backup === undefined ? '' : `there is no file ${backup}, and `}the cluster's file names no store. Add backups to that file, or name a backup file with --backup`,
       );
+    const listed = file.machines.find(({ name }) => options.lostNodes.includes(name));
+    if (listed !== undefined)
+      throw new UsageError(
+        `--lost ${listed.name}: this machine is in the file. If you have reinstalled it, its volumes will be restored without the flag. If it is gone, take it out of the file`,
+      );
     this.#keys = readRecoveryKeys(recoveryKeyFiles);
     if (this.#keys.length === 0)
       throw new UsageError(
         `--restore needs the cluster's recovery key, and ${getKeyFolder()} has no keys. Name the key's file with --recovery-key-file`,
       );
     if (this.usesStore) readCredentials();
+  }
+
+  get lostNodes(): readonly string[] {
+    return this.#options.lostNodes;
   }
 
   /** Whether the restored cluster gets the store of the file. A drill of a backup file needs no store. */

@@ -1,6 +1,7 @@
 /**
- * Brings back the volumes of a restored cluster. Only the volumes of reinstalled machines are restored.
- * A machine that is merely away, or whose disk is not mounted, may have newer data than any backup.
+ * Brings back the volumes of a restored cluster. Only the volumes of machines that were reinstalled or
+ * declared lost are restored. A machine that is merely away, or whose disk is not mounted, may have
+ * newer data than any backup.
  */
 import { toRestoreRequest } from '../../client/resources/volumes.js';
 import { FINISHED } from '../../model/model.js';
@@ -11,114 +12,202 @@ import { formatTime, print } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import type { ClusterApi } from '../api.js';
 import type { RestoreRecord } from '../facts.js';
+import type { Machine } from '../file.js';
+import { runsWorker } from '../layout.js';
 
 const POLL_MS = 500;
+/** Several times the default lease, after which the leader gives a silent node up. */
+const MAX_LEASE_WAIT_MS = 60_000;
 
-type Api = Pick<ClusterApi, 'call'>;
+export interface LostVolumesOptions {
+  /** The machines of the file. */
+  readonly machines: readonly Machine[];
+  /** The names from --lost. */
+  readonly lostNodes: readonly string[];
+  readonly keys: readonly string[];
+  /** The paths from --recovery-key-file, which the printed commands need too. */
+  readonly keyFiles: readonly string[];
+}
 
-/** Returns the errors of the restores that have failed. A later run tries those again. */
-export async function restoreVolumes(
-  api: Api,
-  { reinstalled = [], isDrill }: RestoreRecord,
-  keys: readonly string[],
-): Promise<unknown[]> {
-  const listLost = async (): Promise<VolumeView[]> =>
-    (await api.call('listVolumes')).volumes.filter(
-      ({ nodeId, state }) =>
-        reinstalled.includes(nodeId) && (state === 'missing' || state === 'restoring'),
-    );
-  const errors: unknown[] = [];
-  const tried = new Set<string>();
-  for (;;) {
-    const lost = await listLost();
-    // A dump also fills the other volumes of its service, so the volumes with backups come first.
-    const volume = lost
-      .filter(({ name, backup }) => backup !== undefined && !tried.has(name))
-      .sort((a, b) => Number(a.backup?.state === 'off') - Number(b.backup?.state === 'off'))[0];
-    if (volume === undefined) return errors;
-    const { name, state, backup } = volume;
-    tried.add(name);
-    try {
-      // An earlier run may have begun this restore.
-      const taskId =
-        state === 'restoring'
-          ? (backup?.taskId ?? null)
-          : await begin(api, name, lost, { keys, isDrill }, tried);
-      if (taskId !== null) await waitForTask(api, name, taskId);
-    } catch (error) {
-      if (!(error instanceof QuorateError)) throw error;
-      // No later run can find a backup that was never made, so that is left to `describeBlockedVolume`.
-      if (error.code === 'backupNotFound') print(`The store has no backup of the volume ${name}.`);
-      else
-        errors.push(
-          new QuorateError(error.code, `the volume ${name} was not restored: ${error.message}`),
-        );
+export class LostVolumes {
+  readonly #api: Pick<ClusterApi, 'call'>;
+  readonly #record: RestoreRecord;
+  readonly #options: LostVolumesOptions;
+  readonly #reinstalled: readonly string[];
+  /** The nodes that will not return, so that their volumes need other nodes. */
+  readonly #gone: readonly string[];
+  readonly #tried = new Set<string>();
+
+  constructor(api: Pick<ClusterApi, 'call'>, record: RestoreRecord, options: LostVolumesOptions) {
+    this.#api = api;
+    this.#record = record;
+    this.#options = options;
+    this.#reinstalled = record.reinstalled ?? [];
+    // By restoring, the user says that the old managers are gone for good. A drill does not say that.
+    const managers = record.isDrill ? [] : record.managers.map(({ name }) => name);
+    this.#gone = [...managers, ...options.lostNodes].filter((name) => !this.#isInFile(name));
+  }
+
+  /** Returns the errors of the restores that have failed. A later run tries those again. */
+  async restore(): Promise<unknown[]> {
+    await this.#waitForOmittedNodes();
+    const errors: unknown[] = [];
+    for (;;) {
+      const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
+      // A dump also fills the other volumes of its service, so the volumes with backups come first.
+      const volume = lost
+        .filter(({ name, backup }) => backup !== undefined && !this.#tried.has(name))
+        .sort((a, b) => Number(a.backup?.state === 'off') - Number(b.backup?.state === 'off'))[0];
+      if (volume === undefined) return errors;
+      const { name, state, backup } = volume;
+      this.#tried.add(name);
+      try {
+        // An earlier run may have begun this restore.
+        const taskId =
+          state === 'restoring' ? (backup?.taskId ?? null) : await this.#begin(volume, lost);
+        if (taskId !== null) await this.#waitForTask(name, taskId);
+      } catch (error) {
+        if (!(error instanceof QuorateError)) throw error;
+        // No later run can find a backup that was never made, so that is left to `describeBlocked`.
+        if (error.code === 'backupNotFound')
+          print(`The store has no backup of the volume ${name}.`);
+        else
+          errors.push(
+            new QuorateError(error.code, `the volume ${name} was not restored: ${error.message}`),
+          );
+      }
     }
   }
-}
 
-/** Returns the id of the task that restores the volume, or null if the restore is left to the user. */
-async function begin(
-  api: Api,
-  name: string,
-  lost: readonly VolumeView[],
-  { keys, isDrill }: { readonly keys: readonly string[]; readonly isDrill: boolean },
-  tried: Set<string>,
-): Promise<string | null> {
-  const plan = await api.call('planVolumeRestore', { params: { id: name } });
-  const survivor = plan.volumes.find(
-    (each) => each.replaces && !lost.some((other) => other.name === each.name),
-  );
-  if (survivor !== undefined)
+  /** What a user can do about each volume that is still not ready at the end of a restore. */
+  async describeBlocked(): Promise<string[]> {
+    const lines: string[] = [];
+    for (const volume of await this.#list()) {
+      const { name, nodeId, state, backup } = volume;
+      if (state === 'ready') continue;
+      const command = this.#formatCommand(name, await this.#chooseNode(volume).catch(() => 'NODE'));
+      const subject = state === 'unavailable' ? nodeId : `its data on ${nodeId}`;
+      const remedy =
+        backup?.last || backup?.state === 'off'
+          ? `run ${command}`
+          : `look for its backups with quorate volumes backups ${name}. If the store has a backup, run ${command}. Otherwise you can begin with an empty volume: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
+      lines.push(
+        `The volume ${name} is ${state}, so its services are blocked. If ${subject} is gone for good, ${remedy}`,
+      );
+    }
+    return lines;
+  }
+
+  async #list(): Promise<readonly VolumeView[]> {
+    return (await this.#api.call('listVolumes')).volumes;
+  }
+
+  #isInFile(nodeId: string): boolean {
+    return this.#options.machines.some(({ name }) => name === nodeId);
+  }
+
+  #isLost({ nodeId, state }: VolumeView): boolean {
+    if (this.#gone.includes(nodeId)) return state === 'unavailable' || state === 'restoring';
+    return this.#reinstalled.includes(nodeId) && (state === 'missing' || state === 'restoring');
+  }
+
+  #formatCommand(name: string, nodeId: string): string {
+    const keys = this.#options.keyFiles.map((path) => ` --recovery-key-file ${path}`);
+    return `quorate volumes restore ${name} --node ${nodeId}${keys.join('')}`;
+  }
+
+  /** Until its lease has run out, a dead node is as ready as it was in the backup. */
+  async #waitForOmittedNodes(): Promise<void> {
+    const untilMs = systemClock.nowMs() + MAX_LEASE_WAIT_MS;
+    const ready = (await this.#list()).filter(({ state }) => state === 'ready');
+    for (const id of new Set(ready.map(({ nodeId }) => nodeId)))
+      while (!this.#isInFile(id) && systemClock.nowMs() < untilMs) {
+        // The leader knows the usage of a node only from a heartbeat.
+        const { state, usage } = await this.#api.call('getNode', { params: { id } });
+        if (state !== 'ready' || usage !== undefined) break;
+        await sleep(systemClock, POLL_MS);
+      }
+  }
+
+  /**
+   * The volume's own node if that is there, and otherwise the first machine of the file that has the
+   * space and suits the volume's services. Each lost node has one of the new machines as its first
+   * choice, so volumes that were together stay together, and the others stay apart.
+   */
+  async #chooseNode({ name, nodeId, state }: VolumeView): Promise<string> {
+    if (state !== 'unavailable') return nodeId;
+    const nodes = this.#options.machines.filter(runsWorker).map((machine) => machine.name);
+    const added = nodes.filter(
+      (id) =>
+        this.#reinstalled.includes(id) && !this.#record.managers.some((old) => old.name === id),
+    );
+    const turn = Math.max(0, this.#gone.indexOf(nodeId)) % Math.max(1, added.length);
+    const reasons: string[] = [];
+    for (const id of new Set([...added.slice(turn), ...added, ...nodes]))
+      try {
+        await this.#api.call('planVolumeRestore', { params: { id: name }, query: { nodeId: id } });
+        return id;
+      } catch (error) {
+        if (!(error instanceof QuorateError)) throw error;
+        // The node has passed its checks by the time that the backup is looked for.
+        if (error.code === 'backupNotFound') return id;
+        if (error.code !== 'volumeConflict' && error.code !== 'nodeNotFound') throw error;
+        reasons.push(error.message);
+      }
     throw new QuorateError(
       'volumeConflict',
-      `that would also replace the volume ${survivor.name}, which is not lost. If you want that, run quorate volumes restore ${name}`,
-    );
-  if (plan.volumes.some(({ hasOtherCopy }) => hasOtherCopy))
-    throw new QuorateError(
-      'volumeConflict',
-      `${sanitize(plan.warnings.join('. Also, '))}. If you want the backup, run quorate volumes restore ${name}`,
-    );
-  // The service that loads a dump has the real cluster's environment. A database could then write to
-  // the real archive of its log, for example, and a rehearsal must never do that unasked.
-  if (isDrill && plan.volumes.some(({ isDump }) => isDump)) {
-    for (const each of plan.volumes) tried.add(each.name);
-    print(
-      `The drill does not load the dump of the volume ${name}, because that would start its service with the environment of the real cluster.`,
-    );
-    return null;
-  }
-  for (const { name: each, backup } of plan.volumes) {
-    tried.add(each);
-    print(
-      backup === null
-        ? `Creating the volume ${each} empty on ${plan.nodeId}, because its file says backup: false.`
-        : `Restoring the volume ${each} on ${plan.nodeId} as it was at ${formatTime(backup.createdAt)}, from the backup ${backup.id}.`,
+      ['no machine of the file can take it', ...new Set(reasons)].join('; '),
     );
   }
-  for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
-  return (await api.call('restoreVolume', await toRestoreRequest(plan, keys))).taskId;
-}
 
-async function waitForTask(api: Api, name: string, id: string): Promise<void> {
-  for (; ; await sleep(systemClock, POLL_MS)) {
-    const { state, result } = await api.call('getTask', { params: { id } });
-    if (state === 'succeeded') return print(`The volume ${name} is ready.`);
-    if (FINISHED.has(state))
-      throw new QuorateError('volumeTaskFailed', `${result?.error}. See quorate logs ${id}`);
+  /** Returns the id of the task that restores the volume, or null if the restore is left to the user. */
+  async #begin(volume: VolumeView, lost: readonly VolumeView[]): Promise<string | null> {
+    const { name } = volume;
+    const nodeId = await this.#chooseNode(volume);
+    const command = this.#formatCommand(name, nodeId);
+    const plan = await this.#api.call('planVolumeRestore', {
+      params: { id: name },
+      query: { nodeId },
+    });
+    const survivor = plan.volumes.find(
+      (each) => each.replaces && !lost.some((other) => other.name === each.name),
+    );
+    if (survivor !== undefined)
+      throw new QuorateError(
+        'volumeConflict',
+        `that would also replace the volume ${survivor.name}, which is not lost. If you want that, run ${command}`,
+      );
+    if (plan.volumes.some(({ hasOtherCopy }) => hasOtherCopy))
+      throw new QuorateError(
+        'volumeConflict',
+        `${sanitize(plan.warnings.join('. Also, '))}. If you want the backup, run ${command}`,
+      );
+    for (const each of plan.volumes) this.#tried.add(each.name);
+    // The service that loads a dump has the real cluster's environment. A database could then write to
+    // the real archive of its log, for example, and a rehearsal must never do that unasked.
+    if (this.#record.isDrill && plan.volumes.some(({ isDump }) => isDump)) {
+      print(
+        `The drill does not load the dump of the volume ${name}, because that would start its service with the environment of the real cluster.`,
+      );
+      return null;
+    }
+    for (const { name: each, backup } of plan.volumes)
+      print(
+        backup === null
+          ? `Creating the volume ${each} empty on ${nodeId}, because its file says backup: false.`
+          : `Restoring the volume ${each} on ${nodeId} as it was at ${formatTime(backup.createdAt)}, from the backup ${backup.id}.`,
+      );
+    for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
+    const request = await toRestoreRequest(plan, this.#options.keys);
+    return (await this.#api.call('restoreVolume', request)).taskId;
   }
-}
 
-/** What a user can do about a volume that is still not ready at the end of a restore. */
-export function describeBlockedVolume({ name, nodeId, state, backup }: VolumeView): string {
-  const command = `quorate volumes restore ${name}${state === 'unavailable' ? ' --node NODE' : ''}`;
-  const condition =
-    state === 'unavailable'
-      ? `If ${nodeId} is gone for good, `
-      : `If its data on ${nodeId} is gone for good, `;
-  const remedy =
-    backup?.last || backup?.state === 'off'
-      ? `run ${command}`
-      : `look for its backups with quorate volumes backups ${name}. If the store has a backup, run ${command}. Otherwise you can begin with an empty volume: write backup: false for the volume in its file, run quorate apply --detach with that file, and then run ${command}`;
-  return `The volume ${name} is ${state}, so its services are blocked. ${condition}${remedy}`;
+  async #waitForTask(name: string, id: string): Promise<void> {
+    for (; ; await sleep(systemClock, POLL_MS)) {
+      const { state, result } = await this.#api.call('getTask', { params: { id } });
+      if (state === 'succeeded') return print(`The volume ${name} is ready.`);
+      if (FINISHED.has(state))
+        throw new QuorateError('volumeTaskFailed', `${result?.error}. See quorate logs ${id}`);
+    }
+  }
 }

@@ -91,6 +91,13 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     () =>
       readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'overdue')]),
   );
+  gauge(
+    'volume_backup_failing',
+    '1 if the last backup of a volume has failed and the backup is not overdue yet, else 0; on the leader only',
+    ['volume'],
+    () =>
+      readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'failing')]),
+  );
   counter(
     'service_instance_failures_total',
     'Instances that ended, turned unhealthy or were lost, since their service was created; on the leader only',

@@ -327,6 +327,7 @@ const Warnings = Type.Optional(
         'proxySilent',
         'memoryLimitUnenforced',
         'backupStoreMissing',
+        'backupKept',
       ]),
       text: Type.String(),
     }),

@@ -14,6 +14,7 @@ import {
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { withParents } from './directories.js';
+import { PrivateLogs } from './private-logs.js';
 import { SetAsideCopies } from './set-aside.js';
 import { StagedVolumes } from './staged-volumes.js';
 import {
@@ -64,6 +65,7 @@ const FILES_AT_CLOSE = 200_000;
 export class VolumeDirectory implements VolumeStore {
   readonly copies: SetAsideCopies;
   readonly staging: StagedVolumes;
+  readonly logs: PrivateLogs;
   readonly #path: string;
   readonly #logger: Logger;
   readonly #clock: Clock;
@@ -85,6 +87,7 @@ export class VolumeDirectory implements VolumeStore {
     this.#path = resolve(path);
     this.#logger = logger;
     this.staging = new StagedVolumes(this.#path, removals);
+    this.logs = new PrivateLogs(this.#path);
     this.copies = new SetAsideCopies(this.#path, onMeasured);
     const mayBeInUse = (name: string): boolean =>
       isShared &&
@@ -148,6 +151,7 @@ export class VolumeDirectory implements VolumeStore {
 
   delete(volume: VolumeRef): void {
     this.#erase(join(this.#path, volume.name), volume);
+    this.logs.remove(volume.name);
   }
 
   setAside(volume: VolumeRef): void {

@@ -27,7 +27,6 @@ import {
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
-import type { StagedVolumes } from '../resources/staged-volumes.js';
 import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
 import {
   checkOwner,
@@ -288,10 +287,10 @@ export class Volumes {
     this.#scan(hasFailed);
   }
 
-  /** Where restores fill new directories. Rejects if this worker has no directory for volumes. */
-  async openStaging(): Promise<StagedVolumes> {
+  /** What backups and restores need. Rejects if this worker has no directory for volumes. */
+  async openDirectory(): Promise<Pick<VolumeDirectory, 'staging' | 'logs'>> {
     await this.#openDeferred?.();
-    if (this.#store instanceof VolumeDirectory) return this.#store.staging;
+    if (this.#store instanceof VolumeDirectory) return this.#store;
     throw new Error('this worker keeps no volumes');
   }
 

@@ -1,6 +1,7 @@
 import type { Page } from 'playwright-core';
 import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
+import type { VolumeBackupStatus } from '../../../src/protocol/schemas/volume-backups.js';
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
@@ -67,7 +68,7 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('admin', '/services');
   for (const path of ['/services', `/nodes/${BROKEN_NODE}`, `/services/${id}`]) {
     await page.goto(demo.address + path);
-    const name = new RegExp(`store-data ready.* ${BROKEN_NODE}.* service ${id}`);
+    const name = new RegExp(`store-data ready.* ${BROKEN_NODE}.* none.* service ${id}`);
     await region(page, 'Volumes').getByRole('row', { name }).waitFor();
   }
   const changes = await page.locator('.service-changes li').allInnerTexts();
@@ -78,11 +79,35 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   ]);
   t.notMatch(await page.content(), /hush/, 'not even an admin is shown the values');
   await demo.inspect(t, page, 'service-volume');
+  await ageOfBackups(t, demo, page);
   await page.goto(`${demo.address}/services/api`);
   await page.waitForResponse(/v1\/volumes$/);
   t.equal(await region(page, 'Volumes').count(), 0, 'a service has only its own volumes');
   await client.services.delete(id);
   await client.volumes.delete('store-data');
+}
+
+/** The demo has no store, so the backup is added to the manager's response. */
+async function ageOfBackups(t: Test, demo: Demo, page: Page): Promise<void> {
+  const backup: VolumeBackupStatus = {
+    state: 'overdue',
+    everyMs: 3_600_000,
+    last: { id: 'b', createdAt: Date.now() - 5 * 3_600_000, bytes: 1 },
+    error: null,
+    taskId: null,
+  };
+  await page.route(/v1\/volumes$/, async (route) => {
+    const volumes = (await demo.client.volumes.list()).map((each) => ({ ...each, backup }));
+    await route.fulfill({ json: { volumes, revision: 1 } });
+  });
+  // The age must come from the cluster's clock, because the clock of a laptop can be wrong.
+  await page.clock.setSystemTime(Date.now() + 86_400_000);
+  await page.goto(`${demo.address}/services`);
+  const table = region(page, 'Volumes');
+  await table.getByRole('row', { name: /store-data .*\b5 ?h.* ago \(overdue\)/ }).waitFor();
+  t.equal(await table.getByRole('columnheader', { name: 'Last backup' }).count(), 1);
+  await demo.inspect(t, page, 'volume-backups');
+  await page.unrouteAll({ behavior: 'wait' });
 }
 
 async function applications(t: Test, demo: Demo): Promise<void> {

@@ -2,17 +2,19 @@
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { RestoreRecord } from '../../../src/installer/facts.js';
-import { describeBlockedVolume, restoreVolumes } from '../../../src/installer/restore/volumes.js';
+import type { Machine } from '../../../src/installer/file.js';
+import { LostVolumes } from '../../../src/installer/restore/volumes.js';
 import { fromProblem } from '../../../src/protocol/errors.js';
 import { skipWithout } from '../../backups/stores.js';
 import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 import { TestCluster, waitFor } from '../cluster.js';
 import { addStore, createNotes } from './volume-setup.js';
 
 t.setTimeout(0);
 
 t.test(
-  'only the volumes of a reinstalled machine are restored',
+  'only the volumes of a reinstalled or lost machine are restored',
   { skip: skipWithout('minio'), timeout: 0 },
   async (t) => {
     const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
@@ -22,10 +24,12 @@ t.test(
     const { key } = await addStore(t, cluster, 'minio');
     const names = ['cache', 'plain', 'saved'];
     const toService = (name: string) => [name, { command: ['sleep', '999'], volumes: [{ name }] }];
-    await client.apply({
-      services: Object.fromEntries(names.map(toService)),
-      volumes: { saved: { backup: { live: true } }, cache: { backup: false } },
-    });
+    const apply = (cache: false | { live: true }) =>
+      client.apply({
+        services: Object.fromEntries(names.map(toService)),
+        volumes: { saved: { backup: { live: true } }, cache: { backup: cache } },
+      });
+    await apply({ live: true });
     const waitForStates = (expected: string) =>
       waitFor(
         expected,
@@ -34,9 +38,16 @@ t.test(
     await waitForStates('ready,ready,ready');
     writeFileSync(at('w1', 'saved', 'data', 'file'), '');
     await client.volumes.backup('saved');
+    await client.volumes.backup('cache');
+    await apply(false);
     await client.cluster.pause();
     for (const name of names) rmSync(at('w1', name), { recursive: true });
     await waitForStates('missing,missing,missing');
+    const [older] = await client.volumes.listBackups('cache');
+    t.match(await client.volumes.planRestore('cache'), {
+      volumes: [{ backup: null }],
+      warnings: [containing(`quorate volumes restore cache --node w1 --backup ${older?.id}`)],
+    });
 
     const transport = createHttpTransport(local.credentials);
     t.teardown(() => transport.close());
@@ -48,17 +59,33 @@ t.test(
       if (result.kind === 'ok') return result.response;
       throw result.kind === 'rejected' ? fromProblem(result.problem) : new Error(result.reason);
     };
+    /** The file has one machine, and w1 was an agent of the old cluster. */
+    const open = (name: string, reinstalled: string[], keys: string[]) => {
+      const record = { reinstalled, managers: [{ name: 'w1' }] } as unknown as RestoreRecord;
+      const machines = [{ name, role: 'agent' } as Machine];
+      const options = { machines, lostNodes: [], keys, keyFiles: [] };
+      return new LostVolumes({ call } as never, record, options);
+    };
     const restore = (reinstalled: string[], keys: string[]) =>
-      restoreVolumes({ call } as never, { reinstalled } as unknown as RestoreRecord, keys);
+      open('w1', reinstalled, keys).restore();
     t.same(await restore(['other'], [key]), []);
     t.notOk(existsSync(at('w1', 'saved')), 'the disk of a survivor may only be unmounted');
     t.match(await restore(['w1'], []), [{ code: 'recoveryKeyWrong' }]);
     t.same(await restore(['w1'], [key]), []);
     await waitForStates('ready,missing,ready');
     t.ok(existsSync(at('w1', 'saved', 'data', 'file')));
-    t.match(
-      describeBlockedVolume(await client.volumes.get('plain')),
-      /write backup: false.*quorate volumes restore plain$/,
-    );
+    t.match(await open('w1', ['w1'], []).describeBlocked(), [
+      /write backup: false.*quorate volumes restore plain --node w1$/,
+    ]);
+
+    // In a cluster that was just restored, a dead node is still ready, and has sent no heartbeat.
+    await startWorker('w2');
+    await cluster.killWorker('w1');
+    await cluster.restart((await cluster.killLeader()).serverId);
+    const renamed = open('w2', ['w2'], [key]);
+    t.same(await renamed.restore(), []);
+    await waitForStates('ready,unavailable,ready');
+    t.ok(existsSync(at('w2', 'saved', 'data', 'file')));
+    t.match(await renamed.describeBlocked(), [/quorate volumes restore plain --node w2$/]);
   },
 );

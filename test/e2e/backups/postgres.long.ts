@@ -9,6 +9,7 @@ import { promisify } from 'node:util';
 import { startNetworkCluster } from '../../engine/network-cluster.js';
 import { type NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
 import { packageRoot } from '../../support/package-root.js';
 import { PrivateEngine } from '../../support/private-engine.js';
 import { temporary, waitFor } from '../cluster.js';
@@ -90,6 +91,10 @@ volumes:
 `,
 };
 
+/** This restore fails at the first row of the table `filler`, which is the MD5 of 1. */
+const REJECTING_RESTORE = `restore: [sh, -c, "psql -U shop -c 'create table filler (md5 text check (false))' && pg_restore -U shop -d shop -a -t filler --exit-on-error"]`;
+const FIRST_ROW = 'c4ca4238a0b923820dcc509a6f75849b';
+
 async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   const volumes = temporary(t);
   execFileSync('chmod', ['755', volumes]);
@@ -127,6 +132,21 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     'the first backup',
     async () => (await client.volumes.get('shop.db')).backup?.state !== 'waiting',
   );
+
+  if (kind === 'container') {
+    await client.volumes.backup('shop.db');
+    await apply(FILES[kind].replace(/restore: .*/, REJECTING_RESTORE));
+    const { stderr } = await cluster.cli(...restoreArgs('shop.db'));
+    const [, path = '', id = ''] = /only in (\S+) on node .* quorate logs (\S+)/.exec(stderr) ?? [];
+    const log = readFileSync(path, 'utf8');
+    t.match(log, /pg_restore: error.*Failing row/s, "the private log has the command's error");
+    t.match(log, /STATEMENT: +COPY/, "and the server's log");
+    t.match(log, containing(FIRST_ROW));
+    const shown = [stderr, await cluster.cli('logs', id), await client.getTask(id)];
+    t.notMatch(JSON.stringify(shown), containing(FIRST_ROW), 'the task shows no row');
+    await apply(FILES[kind]);
+    await waitFor('the old database', () => query(first, 'select 1'));
+  }
 
   const acknowledged: string[] = [];
   let isLoading = true;

@@ -72,7 +72,9 @@ export function createNotes(t: Test, cluster: TestCluster) {
         name: 'notes',
         services: {
           app: {
-            command: sh(`trap '${onStop}' TERM; while :; do sleep 0.1 & wait; done`),
+            command: sh(
+              `trap '${onStop}' TERM; echo the app starts; while :; do sleep 0.1 & wait; done`,
+            ),
             volumes: [{ name: 'db' }, { name: 'files' }],
             stopTimeout: '1m',
             update: { minHealthyTime: 0 },

@@ -66,11 +66,17 @@ t.test(
     });
     const good = await client.volumes.backup('notes.db');
 
+    const readPrivateLog = (kind: string): string => {
+      const path = at('w1', '.logs', `notes.db.${kind}.log`);
+      t.equal(fs.statSync(path).mode & 0o777, 0o600);
+      return fs.readFileSync(path, 'utf8');
+    };
+
     await t.test('a bad dump is no backup', async (t) => {
       for (const [script, message] of [
         [
-          'head -c 9999999 /dev/urandom; echo broken >&2; exit 3',
-          /sh has exited with the code 3: broken/,
+          'head -c 9999999 /dev/urandom; sqlite3 $QUORATE_VOLUME_DB/db .dump >&2; exit 3',
+          /sh has exited with the code 3; .* only in \S+notes\.db\.backup-failed\.log on node w1/,
         ],
         ['true', /has written nothing/],
       ] as const) {
@@ -78,22 +84,28 @@ t.test(
         await t.rejects(client.volumes.backup('notes.db'), { code: 'volumeTaskFailed', message });
       }
       t.equal((await client.volumes.listBackups('notes.db'))[0]?.id, good.id);
+      t.match(readPrivateLog('backup-failed'), /saved row/);
       t.match(await cluster.cli('status'), { stdout: /backup of volume notes\.db has failed/ });
       t.match(await cluster.cli('volumes'), { stdout: /notes\.db .* ago \(failing\)/ });
     });
 
     await t.test('a restore that fails leaves the old data in service', async (t) => {
-      await notes.apply({
-        restore: ['sh', '-c', 'echo half > $QUORATE_VOLUME_DB/db; cat; exit 4'],
-      });
+      // sqlite3 creates the table, and then prints the statement with the row that it cannot parse.
+      const load = `sed 's/VALUES/VALUE/' | sqlite3 -bail $QUORATE_VOLUME_DB/db || exit 4`;
+      await notes.apply({ restore: ['sh', '-c', load] });
       query(at('w1', 'notes.db'), "insert into notes values ('newer row')");
       const plan = await client.volumes.planRestore('notes.db');
       await t.rejects(client.volumes.restore(plan, { recoveryKeys: [createRecoveryKey().text] }), {
         code: 'recoveryKeyWrong',
       });
       await t.rejects(client.volumes.restore(plan, { recoveryKeys: [key] }), {
-        message: /exited with the code 4/,
+        message: /exited with the code 4; .*notes\.db\.restore-failed\.log on node w1/,
       });
+      t.match(readPrivateLog('restore-failed'), /the app starts.*saved row/s);
+      for (const { id } of await client.listTasks({ kind: 'backup' })) {
+        const shown = [await cluster.cli('logs', id), await client.getTask(id)];
+        t.notMatch(JSON.stringify(shown), /saved row|the app starts|X-Amz/, `${id} shows no data`);
+      }
       await notes.waitUntilHealthy('w1');
       await notes.waitUntilTidy('w1');
       t.equal(query(at('w1', 'notes.db'), 'select count(*) from notes'), '2');

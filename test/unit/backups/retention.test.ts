@@ -1,7 +1,7 @@
 import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
-import { DEFAULT_RETENTION } from '../../../src/model/backup.js';
+import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backup.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import { createMemoryStore } from '../../backups/memory-store.js';
 import t from '../../exact-tap.js';
@@ -14,9 +14,9 @@ function createBucket() {
   const objects = new Map<string, Uint8Array>();
   const store = createMemoryStore(objects);
   let revision = 0;
-  const put = (atMs: number, timeline = '1.a') => {
+  const put = (atMs: number, timeline = '1.a', volume: BackupSource['volume'] = null) => {
     const name = createBackupName(
-      { clusterId: 'c', timeline, volume: null },
+      { clusterId: 'c', timeline, volume },
       ++revision,
       atMs,
       systemRandom,
@@ -70,6 +70,16 @@ t.test(
     t.equal(chooseBackup(await listBackups(store)).id, restored.id);
   },
 );
+
+t.test('the backups of an earlier volume with the same name never expire', async (t) => {
+  const { store, put, listTimes } = createBucket();
+  put(START, '1.a', { name: 'db', id: 'deleted' });
+  for (const hours of [1, 2]) {
+    const latest = put(START + hours * HOUR_MS, '1.a', { name: 'db', id: 'new' });
+    await prune(store, latest, { last: 1, hourly: 0, daily: 0 });
+  }
+  t.same(await listTimes(), [START + 2 * HOUR_MS, START]);
+});
 
 t.test('a former leader that prunes late leaves the backups of its successor alone', async (t) => {
   const { store, put, listTimes } = createBucket();

@@ -1,40 +1,92 @@
 /** Which volumes `cluster apply --restore` leaves to the user. e2e/backups has the real restores. */
 import type { RestoreRecord } from '../../../src/installer/facts.js';
-import { restoreVolumes } from '../../../src/installer/restore/volumes.js';
+import type { Machine } from '../../../src/installer/file.js';
+import { LostVolumes } from '../../../src/installer/restore/volumes.js';
+import { QuorateError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 
-/** Restores a cluster with one lost volume, and returns the errors and whether the restore began. */
-async function restore(planned: { hasOtherCopy: boolean; isDump: boolean }, isDrill: boolean) {
-  const calls: string[] = [];
-  const responses: Record<string, object> = {
-    listVolumes: { volumes: [{ name: 'db', nodeId: 'a1', state: 'missing', backup: {} }] },
-    planVolumeRestore: {
-      nodeId: 'a1',
-      volumes: [{ name: 'db', replaces: null, backup: null, header: null, ...planned }],
-      warnings: planned.hasOtherCopy ? ['node a2 has a copy of db'] : [],
+interface Situation {
+  /** Each of these nodes has one volume. Only a1 is in the file, with the new machines b1 and b2. */
+  readonly nodes?: readonly string[];
+  readonly planned?: { readonly hasOtherCopy?: boolean; readonly isDump?: boolean };
+  readonly isDrill?: boolean;
+  readonly lostNodes?: readonly string[];
+  readonly fullNodes?: readonly string[];
+}
+
+/** Restores a cluster whose managers were a1 to a3, and returns where each restore was begun. */
+async function restore(situation: Situation) {
+  const { nodes = ['a1'], planned, isDrill = false, lostNodes = [], fullNodes = [] } = situation;
+  const begun: string[] = [];
+  const toVolume = (nodeId: string) => ({
+    name: `of-${nodeId}`,
+    nodeId,
+    state: nodeId === 'a1' ? 'missing' : 'unavailable',
+    backup: { last: {} },
+  });
+  type Input = Record<'params' | 'query' | 'body', { id: string; nodeId: string }>;
+  const routes: Record<string, (input: Input) => object> = {
+    listVolumes: () => ({ volumes: nodes.map(toVolume) }),
+    planVolumeRestore({ params: { id: name }, query: { nodeId } }) {
+      if (fullNodes.includes(nodeId)) throw new QuorateError('volumeConflict', `${nodeId} is full`);
+      return {
+        nodeId,
+        volumes: [{ name, replaces: null, backup: null, header: null, ...planned }],
+        warnings: planned?.hasOtherCopy ? ['node w9 has a copy'] : [],
+      };
     },
-    restoreVolume: { taskId: 'restore' },
-    getTask: { state: 'succeeded' },
+    restoreVolume({ params, body }) {
+      begun.push(`${params.id} on ${body.nodeId}`);
+      return { taskId: 'restore' };
+    },
+    getTask: () => ({ state: 'succeeded' }),
   };
-  const call = async (route: string) => {
-    calls.push(route);
-    return responses[route];
-  };
-  const record = { reinstalled: ['a1'], isDrill } as unknown as RestoreRecord;
-  const errors = await restoreVolumes({ call } as never, record, []);
-  return { errors, hasBegun: calls.includes('restoreVolume') };
+  const call = async (route: string, input: Input) => routes[route]?.(input);
+  const reinstalled = ['a1', 'b1', 'b2'];
+  const managers = ['a1', 'a2', 'a3'].map((name) => ({ name }));
+  const record = { reinstalled, managers, isDrill } as unknown as RestoreRecord;
+  const machines = reinstalled.map((name) => ({ name, role: 'agent' }) as Machine);
+  const options = { machines, lostNodes, keys: [], keyFiles: ['key'] };
+  const volumes = new LostVolumes({ call } as never, record, options);
+  return { errors: await volumes.restore(), begun, blocked: await volumes.describeBlocked() };
 }
 
 t.test('a backup never takes the place of a copy that has survived on another node', async (t) => {
-  t.match(await restore({ hasOtherCopy: true, isDump: false }, false), {
-    errors: [{ code: 'volumeConflict', message: /node a2 has a copy.*volumes restore db$/ }],
-    hasBegun: false,
+  t.match(await restore({ planned: { hasOtherCopy: true } }), {
+    errors: [{ code: 'volumeConflict', message: /node w9 has a copy.*volumes restore of-a1 / }],
+    begun: [],
   });
 });
 
 t.test('a drill starts no service to load a dump, but a real restore does', async (t) => {
-  const dump = { hasOtherCopy: false, isDump: true };
-  t.same(await restore(dump, true), { errors: [], hasBegun: false });
-  t.same(await restore(dump, false), { errors: [], hasBegun: true });
-  t.same(await restore({ ...dump, isDump: false }, true), { errors: [], hasBegun: true });
+  const planned = { isDump: true };
+  t.match(await restore({ planned, isDrill: true }), { errors: [], begun: [] });
+  t.match(await restore({ planned }), { errors: [], begun: ['of-a1 on a1'] });
+  t.match(await restore({ isDrill: true }), { errors: [], begun: ['of-a1 on a1'] });
 });
+
+t.test('the volumes of agents that have left the file go to the new machines', async (t) => {
+  const nodes = ['a2', 'a3'];
+  t.match(await restore({ nodes }), { errors: [], begun: ['of-a2 on b1', 'of-a3 on b2'] });
+  t.match(await restore({ nodes, fullNodes: ['b1', 'b2'] }), {
+    begun: ['of-a2 on a1', 'of-a3 on a1'],
+  });
+  t.match(await restore({ nodes: ['a2'], fullNodes: ['a1', 'b1', 'b2'] }), {
+    errors: [{ message: /of-a2 was not restored: no machine .*; b1 is full/ }],
+  });
+  t.match(await restore({ nodes, isDrill: true }), { errors: [], begun: [] });
+});
+
+t.test(
+  'the volume of an omitted worker is restored only if the user declares it lost',
+  async (t) => {
+    t.match(await restore({ nodes: ['w1'], fullNodes: ['b1'] }), {
+      errors: [],
+      begun: [],
+      blocked: [
+        /If w1 is gone .* quorate volumes restore of-w1 --node b2 --recovery-key-file key$/,
+      ],
+    });
+    t.match(await restore({ nodes: ['w1'], lostNodes: ['w1'] }), { begun: ['of-w1 on b1'] });
+  },
+);

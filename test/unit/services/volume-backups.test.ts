@@ -93,10 +93,32 @@ t.test(
       (await apply(c, LIVE)).changes.map(({ action }) => action),
       ['none', 'none'],
     );
+    await apply(c, false);
     await apply(c, undefined);
     t.equal((await c.call('getVolume', named('shop.db'))).backup, undefined);
   },
 );
+
+t.test('an older file does not end the backups, but backup: false does', async (t) => {
+  const c = await open();
+  t.match((await apply(c, undefined)).changes, [
+    { kind: 'service', action: 'none' },
+    { kind: 'volume', action: 'none', warnings: [{ code: 'backupKept' }] },
+  ]);
+  t.match(getRecord(c)?.policy, { isLive: true });
+  await apply(c, false);
+  t.equal(getRecord(c)?.policy, false);
+});
+
+t.test('files are not archived under a writer that a later file has added', async (t) => {
+  const c = await open();
+  await apply(c, {}, { ...DB, volumes: [{ name: 'db', readOnly: true }] });
+  await c.settle('shop.db');
+  t.match(await step(c, 'beginBackup'), { isLive: false });
+  await apply(c, undefined);
+  await c.settle('shop.db');
+  await t.rejects(step(c, 'beginBackup'), { message: /a service writes to volume shop\.db/ });
+});
 
 t.test('a file that only reads a volume does not end its backups', async (t) => {
   const c = await open();
@@ -157,6 +179,19 @@ t.test(
     t.same([c.state.volumes.backups.size, c.state.tasks.size], [0, 0]);
   },
 );
+
+t.test('an outdated volume is not backed up', async (t) => {
+  const c = await open();
+  const { id = '' } = c.state.volumes.byName.get('shop.db') ?? {};
+  for (const generation of [4, 2]) {
+    c.disks.set('w1', [{ name: 'shop.db', id, generation }]);
+    c.workers.get('w1')?.attempts.clear();
+    await c.join('w1', 'a');
+  }
+  await c.elapse(60_000);
+  t.equal(getTask(c)?.status.state, 'pending');
+  await t.rejects(c.call('backUpVolume', named('shop.db')), { message: /is an outdated copy/ });
+});
 
 t.test('a team reaches only the backups of its own volumes', async (t) => {
   const c = await open();

@@ -86,6 +86,47 @@ t.test('without supervisors, a writer waits for a killed worker to be reaped', a
   }
 });
 
+t.test(
+  'replaced data is set aside, but not from under a writer that is still running',
+  async (t) => {
+    const path = folder(t);
+    const { volumes } = await open(t, path);
+    writeFileSync(join(path, 'db', 'data', 'row'), '');
+    const closeWriter = volumes.generations.open(DB, 1);
+    const changes = { create: [], delete: [], setAside: [DB] };
+    volumes.change(changes);
+    t.same([volumes.has(DB), volumes.setAsideCopies], [true, []]);
+    closeWriter();
+    volumes.change(changes);
+    t.same(
+      [volumes.has(DB), readdirSync(join(path, '.set-aside/db@first/data'))],
+      [false, ['row']],
+    );
+  },
+);
+
+t.test('a restore sets aside a directory that the cluster has forgotten', async (t) => {
+  const path = folder(t);
+  const { volumes } = await open(t, path);
+  writeFileSync(join(path, 'db', 'data', 'row'), '');
+  const restored = { name: 'db', id: 'restored' };
+  const { staging } = await volumes.openDirectory();
+  staging.create(1, 'db');
+  await staging.complete(1, restored, null);
+  volumes.change({ create: [], delete: [], install: [restored] });
+  t.ok(volumes.has(restored));
+  t.same(readdirSync(join(path, '.set-aside/db@first/data')), ['row']);
+});
+
+t.test('the private logs of a volume are erased with the volume', async (t) => {
+  const path = folder(t);
+  const { volumes } = await open(t, path);
+  const { logs } = await volumes.openDirectory();
+  for (const name of ['db', 'other']) logs.write(name, 'backup-failed', 'a row');
+  volumes.change({ create: [], delete: [DB] });
+  t.same(readdirSync(join(path, '.logs')), ['other.backup-failed.log']);
+});
+
 t.test('a writer marks a volume, and another cluster neither uses nor deletes it', async (t) => {
   const { volumes, started, start } = await open(t, folder(t));
   volumes.originId = 'ours';

@@ -29,7 +29,7 @@ async function findTar(): Promise<string> {
 }
 
 async function startTar(
-  { hooks, signal }: VolumeTaskContext,
+  { privateOutput, signal }: VolumeTaskContext,
   directory: string,
   args: readonly string[],
 ) {
@@ -42,11 +42,11 @@ async function startTar(
   const child = spawn(await findTar(), [...common, ...args], { env: getEnvironment(), signal });
   const seen = { change: null as string | null, error: null as string | null };
   createInterface(child.stderr).on('line', (line) => {
-    if (CHANGED.test(line)) seen.change ??= line;
-    else if (!SUMMARY.test(line)) {
-      seen.error ??= line;
-      hooks.output.write('stderr', Buffer.from(`${line}\n`));
-    }
+    privateOutput.write('stderr', Buffer.from(`${line}\n`));
+    // The names of files are data too, so the task gets only the reason at the end of the line.
+    const reason = line.slice(line.lastIndexOf(': ') + 1).trim();
+    if (CHANGED.test(line)) seen.change ??= reason;
+    else if (!SUMMARY.test(line)) seen.error ??= reason;
   });
   const ended = once(child, 'close').then(([code]) => code as number | null);
   ended.catch(() => {});
@@ -59,7 +59,7 @@ function describeFailure(message: string | null): Error {
   const advice = lacksRights
     ? ". Only a worker that runs as root can read and restore the files of a container's users"
     : '';
-  return new Error(`${message ?? 'tar was killed'}${advice}`);
+  return new Error(message === null ? 'tar was killed' : `tar has failed: ${message}${advice}`);
 }
 
 /** Yields an archive of a directory, and throws at the end unless the archive is good. */

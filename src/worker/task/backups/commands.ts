@@ -11,25 +11,26 @@ import type { VolumeTaskContext } from './context.js';
 const PAUSE_BYTES = 4 << 20;
 /** Beyond this, the reader of a container's output no longer watches for the command's exit. */
 const MAX_WAITING_BYTES = 32 << 20;
-const MAX_ERROR_CHARS = 300;
+/** Shells, container engines and the worker all use these exit codes for a command that cannot start. */
+const START_ERRORS: Readonly<Record<number, string>> = {
+  126: ' (a command cannot be run)',
+  127: ' (a command was not found)',
+};
 
-/** `finished` rejects unless the command exits with 0. Only the command's stderr goes to the task's log. */
+/** `finished` rejects unless the command exits with 0. The command's stderr goes to the private output. */
 async function start(
-  { hooks, signal }: VolumeTaskContext,
+  { privateOutput, signal }: VolumeTaskContext,
   instance: InstanceAttempt,
   argv: readonly string[],
   stdout: { write(bytes: Uint8Array): boolean } & Pick<CommandOutput, 'bufferedBytes'>,
 ): Promise<{ command: RunningCommand; finished: Promise<void> }> {
   const target = instance.execTarget;
   if (target === null) throw new Error(`the instance of service ${instance.service} has ended`);
-  const mask = new SecretMask(instance.secrets);
-  hooks.output.mask(mask);
-  let stderr = '';
+  privateOutput.mask(new SecretMask(instance.secrets));
   const output: CommandOutput = {
     write(stream, bytes) {
       if (stream === 'stdout') return stdout.write(bytes);
-      hooks.output.write(stream, Buffer.from(bytes));
-      if (stderr.length < 64 * MAX_ERROR_CHARS) stderr += Buffer.from(bytes).toString();
+      privateOutput.write(stream, Buffer.from(bytes));
       return true;
     },
     get bufferedBytes() {
@@ -50,8 +51,7 @@ async function start(
   const finished = command.exited
     .then((code) => {
       if (code === 0) return;
-      const said = mask.text(stderr).trim().split('\n')[0]?.slice(0, MAX_ERROR_CHARS);
-      throw new Error(`${argv[0]} has exited with the code ${code}${said ? `: ${said}` : ''}`);
+      throw new Error(`${argv[0]} has exited with the code ${code}${START_ERRORS[code] ?? ''}`);
     })
     .finally(() => stopped.removeEventListener('abort', kill));
   finished.catch(() => {});

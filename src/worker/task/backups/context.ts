@@ -5,6 +5,7 @@ import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { StepResults } from '../../../protocol/volume-steps.js';
 import { CALL_TIMEOUT_MS } from '../../connection/port.js';
 import type { Executor, ExecutorHooks } from '../../executors/executor.js';
+import type { AttemptOutput } from '../../executors/output.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import type { InstanceHost } from '../../services/instance.js';
 import type { Volumes } from '../../volumes/volumes.js';
@@ -26,7 +27,10 @@ export interface VolumeTaskHost {
 
 export interface VolumeTaskContext extends VolumeTaskHost {
   readonly assignment: Assignment;
+  /** A `read` token can see the task's output and errors, so neither may quote a program. */
   readonly hooks: ExecutorHooks;
+  /** Receives everything that programs print, except for the data itself. It never leaves the node. */
+  readonly privateOutput: AttemptOutput;
   /** Aborts when the attempt must stop. */
   readonly signal: AbortSignal;
 }

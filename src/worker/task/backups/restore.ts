@@ -45,7 +45,7 @@ export async function restore(context: VolumeTaskContext): Promise<void> {
 /** Fills a new directory for each volume. If that fails, the new directories are removed. */
 async function fill(context: VolumeTaskContext, volumes: readonly RestoredVolume[]): Promise<void> {
   const { epoch } = context.assignment;
-  const staging = await context.volumes.openStaging();
+  const { staging } = await context.volumes.openDirectory();
   const paths = new Map<string, string>();
   try {
     for (const volume of volumes) {

@@ -1,3 +1,4 @@
+import { must } from '../../../model/invariant.js';
 import {
   createOutcome,
   type ExecutionOutcome,
@@ -5,14 +6,16 @@ import {
   type StopReason,
   stoppedOutcome,
 } from '../../executors/executor.js';
-import type { VolumeTaskHost } from './context.js';
+import { AttemptOutput } from '../../executors/output.js';
+import type { VolumeTaskContext, VolumeTaskHost } from './context.js';
 
 /** Runs an attempt that backs up or restores volumes. No program of the user's runs outside an instance. */
 export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
   return {
     start(assignment, hooks, resources) {
       const stopping = new AbortController();
-      const context = { ...host, assignment, hooks, signal: stopping.signal };
+      const privateOutput = new AttemptOutput();
+      const context = { ...host, assignment, hooks, privateOutput, signal: stopping.signal };
       const isRestore = assignment.volumeTask === 'restore';
       let stopReason: StopReason | null = null;
       const run = async (): Promise<ExecutionOutcome> => {
@@ -24,14 +27,16 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
               context,
               resources?.volumes?.[0]?.path as string,
             );
+          await savePrivateOutput(context, false);
           return createOutcome('succeeded', hooks.output.result());
         } catch (error) {
+          const notice = await savePrivateOutput(context, true);
           const output = hooks.output.result();
           if (stopReason !== null) return stoppedOutcome(stopReason, assignment.timeout, output);
           // A restore has already repeated its requests, and another attempt would keep a service down.
           return createOutcome('failed', {
             ...output,
-            error: (error as Error).message,
+            error: `${(error as Error).message}${notice === null ? '' : `; ${notice}`}`,
             nonRetryable: isRestore,
           });
         } finally {
@@ -47,4 +52,27 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
       };
     },
   };
+}
+
+/** Says in the task's log where the output is, and returns that text, or null if there is no output. */
+async function savePrivateOutput(
+  { assignment, hooks, privateOutput, volumes, leader }: VolumeTaskContext,
+  hasFailed: boolean,
+): Promise<string | null> {
+  const { output } = privateOutput.result();
+  if (output === '') return null;
+  const { taskId, run, volumeTask = 'backup' } = assignment;
+  // The task's `run` is the command that a user would type, such as `quorate volumes backup NAME`.
+  const volume = must(run.type === 'exec' ? run.argv.at(-1) : undefined, 'the task names a volume');
+  let place: string;
+  try {
+    const { logs } = await volumes.openDirectory();
+    const kind = hasFailed ? (`${volumeTask}-failed` as const) : volumeTask;
+    place = `it is only in ${logs.write(volume, kind, `[the output of task ${taskId}]\n${output}`)} on node ${leader.nodeId}`;
+  } catch (error) {
+    place = `it is not shown, and it could not be saved on the node (${(error as Error).message})`;
+  }
+  const notice = `the programs' output may quote your data, so ${place}`;
+  hooks.output.write('stdout', Buffer.from(`${notice}\n`));
+  return notice;
 }

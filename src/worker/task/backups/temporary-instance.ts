@@ -30,7 +30,7 @@ export async function withTemporaryInstance(
   paths: ReadonlyMap<string, string>,
   load: (instance: InstanceAttempt) => Promise<void>,
 ): Promise<void> {
-  const { hooks, signal, instanceHost } = context;
+  const { hooks, privateOutput, signal, instanceHost } = context;
   const check = ready
     ? ({ ...SERVICE_ROWS.healthCheck.default, type: 'command', argv: ready } as const)
     : (usual.instance?.healthCheck ?? null);
@@ -44,14 +44,15 @@ export async function withTemporaryInstance(
     ...mountVolumes(context, assignment, paths),
   };
   const mask = new SecretMask(resources.secrets);
-  hooks.output.mask(mask);
+  privateOutput.mask(mask);
   let status = null as InstanceStatus | null;
   const instance = new InstanceAttempt(
     {
       assignment,
       options,
       executor: waitingForPorts(context, executor, check),
-      hooks,
+      // A database logs each statement that it rejects.
+      hooks: { ...hooks, output: privateOutput },
       resources,
       ranMs: 0,
       report(reported, onAccepted) {
@@ -68,9 +69,13 @@ export async function withTemporaryInstance(
   });
   const requireRunning = (): void => {
     signal.throwIfAborted();
-    const problem = end ?? (status?.health === 'unhealthy' && !isLoading ? status.message : null);
-    if (problem !== null)
-      throw new Error(`the temporary instance has failed: ${mask.text(problem)}`);
+    if (end !== null) throw new Error(`the temporary instance has failed: ${mask.text(end)}`);
+    if (status?.health !== 'unhealthy' || isLoading) return;
+    // The message has the output of the check's command.
+    privateOutput.write('stderr', Buffer.from(`${status.message}\n`));
+    throw new Error(
+      `the temporary instance has not passed its ${ready ? 'ready command' : 'health check'} within the service's healthyDeadline`,
+    );
   };
   let isLoading = false;
   let graceMs = 0;

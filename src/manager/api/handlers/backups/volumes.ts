@@ -203,8 +203,14 @@ async function planRestore(
       const own = refs.filter(isOf(each));
       // A volume that needs no backups starts empty, but never in the place of data that is fine.
       const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
-      if (policy === false && !chosen.has(each) && (each !== name || isLost))
+      if (policy === false && !chosen.has(each) && (each !== name || isLost)) {
+        const [older] = own;
+        if (older !== undefined)
+          warnings.push(
+            `the store still has a backup of ${each} from ${new Date(older.createdAt).toISOString()}. To get that data instead of an empty volume, run quorate volumes restore ${each} --node ${node.id} --backup ${older.id}`,
+          );
         return { name: each, replaces, source: null };
+      }
       if (each !== name && own.length === 0)
         throw cannotRestore(
           `volume ${each} must be restored together with ${name}, but has no backup. If it may start empty, declare backup: false for it`,

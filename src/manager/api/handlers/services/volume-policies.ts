@@ -30,6 +30,8 @@ export class VolumePolicies {
   /** The services of the file that write to each volume. */
   readonly #writers = new Map<string, string[]>();
   readonly #policies = new Map<string, DeclaredPolicy>();
+  /** The volumes that keep their backups, although the file no longer declares any. */
+  readonly #kept: string[];
 
   /** Throws a QuorateError that points to the field which is wrong. */
   constructor(
@@ -46,8 +48,7 @@ export class VolumePolicies {
           if (!readOnly)
             this.#writers.set(name, [...(this.#writers.get(name) ?? []), part.settings.id]);
     const mounted = new Set(parts.flatMap(listVolumes));
-    // Several files may mount one volume. A file that only reads the volume must not end the backups
-    // that the file of its writer has declared.
+    // Several files may mount one volume, and the file of the volume's writer decides about backups.
     const hasStoredWriter = (id: string): boolean =>
       listServicesOn(state, [id]).some((service) => listWrittenBy(service).includes(id));
     for (const id of mounted)
@@ -72,6 +73,11 @@ export class VolumePolicies {
           error.code,
         );
       }
+    // A pipeline that goes back to an older file must not end the backups while nobody is looking.
+    this.#kept = [...this.#policies.keys()].filter(
+      (id) => this.#policies.get(id) === null && this.#getStored(id),
+    );
+    for (const id of this.#kept) this.#policies.set(id, this.#getStored(id));
     this.updates = [...this.#policies]
       .filter(([name, policy]) => !isSame(policy, this.#getStored(name)))
       .map(([name, policy]) => ({ name, policy }));
@@ -152,6 +158,10 @@ export class VolumePolicies {
         const text =
           'this cluster has no store for backups, so the volume is not backed up. To set a store, see quorate backup store set --help';
         update('volume', name, () => ({ warnings: [{ code: 'backupStoreMissing', text }] }));
+      } else if (this.#kept.includes(name)) {
+        const text =
+          'the file no longer declares backups for this volume, but they continue as they were last declared. To stop them, write backup: false for the volume';
+        update('volume', name, () => ({ warnings: [{ code: 'backupKept', text }] }));
       } else if (policy === null && writer !== undefined) {
         const text = `volume ${name} has no backups, so its data is lost if its disk is. Declare its backup in the section volumes, or write backup: false there`;
         update('service', writer, ({ notes = [] }) => ({

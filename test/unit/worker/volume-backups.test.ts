@@ -1,0 +1,96 @@
+/** The worker's guards against bad archives, with the real GNU tar. e2e/backups has whole backups. */
+import { execFileSync, spawnSync } from 'node:child_process';
+import * as fs from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { toRecipient } from '../../../src/backups/keys.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { extractArchive, readArchive } from '../../../src/worker/task/backups/archive.js';
+import { backUp } from '../../../src/worker/task/backups/backup.js';
+import type { VolumeTaskContext } from '../../../src/worker/task/backups/context.js';
+import t, { type Test } from '../../exact-tap.js';
+
+const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU tar is not installed';
+
+function prepare(t: Test, parts: object = {}) {
+  const folder = fs.mkdtempSync(join(tmpdir(), 'quorate-archive-'));
+  t.teardown(() => fs.rmSync(folder, { recursive: true, force: true }));
+  const at = (...names: string[]): string => join(folder, ...names);
+  for (const name of ['data', 'outside']) fs.mkdirSync(at(name));
+  const context = {
+    hooks: { progress() {}, output: new AttemptOutput() },
+    privateOutput: new AttemptOutput(),
+    signal: new AbortController().signal,
+    ...parts,
+  } as unknown as VolumeTaskContext;
+  return { at, context };
+}
+
+t.test('a file may change during its backup only with live: true', { skip }, async (t) => {
+  const { at, context } = prepare(t);
+  const file = at('data', 'invoice-of-alice');
+  // The file is larger than the pipe, so tar is still reading it when the first chunk arrives.
+  fs.writeFileSync(file, Buffer.alloc(4 << 20, 1));
+  const archiveWhileWriting = async (isLive: boolean): Promise<void> => {
+    for await (const _chunk of readArchive(context, at('data'), isLive))
+      fs.appendFileSync(file, 'more');
+  };
+  await t.resolves(archiveWhileWriting(true));
+  await t.rejects(archiveWhileWriting(false), {
+    message: /during the backup \(file changed as we read it\)\. If/,
+  });
+  t.match(context.privateOutput.result().output, /invoice-of-alice/);
+  t.equal(context.hooks.output.total, 0, "the task's log names no file");
+});
+
+t.test('even a live archive fails if tar cannot read the volume', { skip }, async (t) => {
+  const { at, context } = prepare(t);
+  await t.rejects(buffer(readArchive(context, at('missing'), true)), {
+    message: 'tar has failed: No such file or directory',
+  });
+});
+
+t.test('a volume that disappears during its backup is not saved', { skip }, async (t) => {
+  const steps: string[] = [];
+  const recipient = toRecipient(createRecoveryKey().publicKey);
+  const connection = {
+    findLeader: async () => 'm1',
+    async call(_leader: string, _route: string, { body }: { body: { step: { type: string } } }) {
+      if (steps.push(body.step.type) > 1) throw new Error('the upload has begun');
+      return { kind: 'ok', response: { recipient, isLive: true, commands: null } };
+    },
+  };
+  const { at, context } = prepare(t, {
+    assignment: { volumes: [{ name: 'db', id: '1' }] },
+    leader: { connection },
+    volumes: { has: () => false },
+  });
+  await t.rejects(backUp(context, at('data')), { message: /db has disappeared/ });
+  t.same(steps, ['beginBackup']);
+});
+
+t.test('no link in a forged archive leads a restore out of the volume', { skip }, async (t) => {
+  // Each script makes an archive whose last member would change something in `outside`.
+  const throughLink = (target: string): string =>
+    `ln -s ${target} link; tar -cf a link; tar -rf a --transform s,file,link/kept, file`;
+  for (const script of [
+    throughLink('$PWD/outside'),
+    throughLink('../outside'),
+    'tar -Pcf a --transform s,file,../outside/kept, file',
+    'tar -Pcf a --transform s,file,$PWD/outside/kept, file',
+    'ln file hard; tar -Pcf a --transform s,^file,$PWD/outside/kept,Rh file hard',
+  ]) {
+    const { at, context } = prepare(t);
+    fs.writeFileSync(at('outside', 'kept'), 'private');
+    fs.writeFileSync(at('file'), 'forged');
+    execFileSync('sh', ['-ec', script], { cwd: at() });
+    await extractArchive(context, at('data'), fs.createReadStream(at('a'))).catch(() => {});
+    t.same(
+      [fs.readFileSync(at('outside', 'kept'), 'utf8'), fs.statSync(at('outside', 'kept')).nlink],
+      ['private', 1],
+      script,
+    );
+  }
+});

@@ -34,6 +34,7 @@ const JOINED: Readonly<Record<string, string>> = {
   system: 'storage',
   install: 'root',
   checks: 'root',
+  night: 'week',
 };
 
 function getGroup(name: string, isolated: readonly string[]): string {

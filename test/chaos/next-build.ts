@@ -31,6 +31,7 @@ export function makeNextBuild(): string {
     'dist/.dashboard-meta.json',
     'src',
     'python',
+    'deploy',
     'dist/src',
     'dist/raft',
     'dist/storage',

@@ -142,14 +142,19 @@ export async function startPebble(
   };
 }
 
+const IMAGE = /traefik:v[\d.]+/.exec(readFileSync(TRAEFIK_FILE, 'utf8'))?.[0];
+
+/** Puts Traefik into the stand-in. An import would take many seconds to hash and unpack these 250 MB. */
+export const ADD_TRAEFIK_SCRIPT = `
+    layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' ${IMAGE})
+    ln -L "$(command -v traefik)" "$layer/usr/local/bin" || cp "$(command -v traefik)" "$layer/usr/local/bin"`;
+
 /**
  * Builds a stand-in for the official image, under the name that the file has. Like that, it has
  * BusyBox, Traefik in /usr/local/bin, an entry point that starts Traefik, and the user root. It trusts
- * Pebble's API where the original trusts that of Let's Encrypt.
+ * Pebble's API where the original trusts that of Let's Encrypt, so it needs the file api.pem.
  */
-export async function addImage(engineEnv: NodeJS.ProcessEnv, folder: string): Promise<void> {
-  const name = /traefik:v[\d.]+/.exec(readFileSync(TRAEFIK_FILE, 'utf8'))?.[0];
-  const script = `
+export const BUILD_IMAGE_SCRIPT = `
     cd "$(mktemp -d -p .)"
     mkdir -p image/bin image/usr/local/bin image/etc/ssl/certs image/tmp
     cp ../api.pem image/etc/ssl/certs/ca-certificates.crt
@@ -160,11 +165,11 @@ export async function addImage(engineEnv: NodeJS.ProcessEnv, folder: string): Pr
     echo root:x:0:0::/root:/bin/sh > etc/passwd
     printf '#!/bin/sh\\nexec "$@"\\n' > entrypoint.sh
     chmod +x entrypoint.sh
-    tar -c . | docker import --change 'ENTRYPOINT ["/entrypoint.sh"]' --change 'CMD ["traefik"]' - ${name}
-    # An import would take many seconds to hash and unpack these 250 MB.
-    layer=$(docker image inspect --format '{{.GraphDriver.Data.UpperDir}}' ${name})
-    ln -L "$(command -v traefik)" "$layer/usr/local/bin" || cp "$(command -v traefik)" "$layer/usr/local/bin"`;
-  await promisify(execFile)('sh', ['-ec', script], { cwd: folder, env: engineEnv });
+    tar -c . | docker import --change 'ENTRYPOINT ["/entrypoint.sh"]' --change 'CMD ["traefik"]' - ${IMAGE}
+    ${ADD_TRAEFIK_SCRIPT}`;
+
+export async function addImage(engineEnv: NodeJS.ProcessEnv, folder: string): Promise<void> {
+  await promisify(execFile)('sh', ['-ec', BUILD_IMAGE_SCRIPT], { cwd: folder, env: engineEnv });
 }
 
 /** Starts Pebble, and gives the node the image. The terminal is that of an admin who has the package. */

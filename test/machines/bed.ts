@@ -75,8 +75,11 @@ export class Bed {
     );
   }
 
-  /** Boots an empty machine. The first machine has the address 10.0.0.1, the second 10.0.0.2. */
-  async add(name: string): Promise<Machine> {
+  /**
+   * Boots an empty machine. The first machine has the address 10.0.0.1, the second 10.0.0.2. The
+   * files in the folder `software` appear on the machine's disk, unless Debian has the same paths.
+   */
+  async add(name: string, software: string | null = null): Promise<Machine> {
     if (this.#hostKeys.has(name)) throw new Error(`the bed already has a machine ${name}`);
     const ssh = join(this.home, '.ssh');
     const machine: Machine = new Machine({
@@ -84,6 +87,7 @@ export class Bed {
       number: this.#machines.length + 1,
       directory: join(this.#directory, `machine-${name}`),
       cgroup: join(this.#cgroup, `machine-${name}`),
+      software,
       authorizedKey: readFileSync(join(ssh, 'id_ed25519.pub'), 'utf8').trim(),
       onHostKey: (key) => {
         this.#hostKeys.set(name, `${machine.publicAddress} ${key}\n`);
@@ -174,7 +178,7 @@ async function rerunInNamespaces(): Promise<void> {
 }
 
 /** What this computer lacks to run the bed, or null. */
-function findObstacle(): string | null {
+export function findObstacle(): string | null {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'root on Linux';
   const programs = ['ssh', 'ssh-keygen', 'ip', 'unshare', 'nsenter', 'setpriv', 'pivot_root'];
   if (!existsSync(getTreePath())) programs.push('debootstrap');

@@ -1,6 +1,6 @@
 /**
  * docs/guides/first-deployment.md on empty machines that the user reaches only through SSH. The
- * machines of the bed cannot run containers, so e2e/applications/first-deployment.long.ts deploys the images.
+ * machines have no container engine, so e2e/applications/first-deployment.long.ts deploys the images.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -98,6 +98,8 @@ export interface MachineOptions {
   readonly number: number;
   readonly directory: string;
   readonly cgroup: string;
+  /** A folder that becomes the lowest layer of the disk, or null. */
+  readonly software: string | null;
   /** The public key with which any user of the machine can log in. */
   readonly authorizedKey: string;
   /** Called whenever the machine has a new host key. */
@@ -217,7 +219,7 @@ export class Machine {
   }
 
   #createDisk(): void {
-    const { directory, name, authorizedKey, onHostKey } = this.#options;
+    const { directory, name, software, authorizedKey, onHostKey } = this.#options;
     const [upper, work] = [join(directory, 'upper'), join(directory, 'work')];
     const files = {
       'etc/bed-machine': name,
@@ -236,7 +238,8 @@ export class Machine {
     onHostKey(readFileSync(`${hostKey}.pub`, 'utf8').trim());
     shiftOwners(upper);
     for (const path of [work, this.#root]) mkdirSync(path);
-    const layers = `lowerdir=${getTreePath()},upperdir=${upper},workdir=${work}`;
+    const lower = software === null ? getTreePath() : `${getTreePath()}:${software}`;
+    const layers = `lowerdir=${lower},upperdir=${upper},workdir=${work}`;
     sh(`mount -n -t overlay -o '${layers}' overlay '${this.#root}'`);
     this.#hasDisk = true;
   }

@@ -14,6 +14,8 @@ export class PaymentApi {
   readonly key = randomUUID();
   /** The id of the order of each charge. */
   readonly ledger: string[] = [];
+  /** The id of the order of each request that was not charged, because its key was known. */
+  readonly recognized: string[] = [];
   /** While it is `failing`, it charges, but responds with an error. */
   state: 'up' | 'failing' | 'down' = 'up';
   readonly #idempotencyKeys = new Set<unknown>();
@@ -28,13 +30,15 @@ export class PaymentApi {
           : 400;
       await sleep(systemClock, PAYMENT_MS);
       response.writeHead(status).end();
-    }).listen(80, host);
+    })
+      .listen(80, host)
+      .unref();
   }
 
   #charge({ reference, card }: { reference: string; card: string }, key: unknown): number {
     if (this.state === 'down') return 503;
     if (card === DECLINED_CARD) return 402;
-    if (!this.#idempotencyKeys.has(key)) this.ledger.push(reference);
+    (this.#idempotencyKeys.has(key) ? this.recognized : this.ledger).push(reference);
     this.#idempotencyKeys.add(key);
     return this.state === 'failing' ? 504 : 201;
   }
@@ -54,7 +58,8 @@ export class MailServer {
   constructor(host: string) {
     createServer({ noDelay: true }, (socket) => {
       let [recipient, subject, isInData] = ['', '', false];
-      socket.write('220 ready\r\n');
+      // A sender whose machine has died never closes its connection.
+      socket.unref().write('220 ready\r\n');
       const lines = createInterface({ input: socket, crlfDelay: Number.POSITIVE_INFINITY });
       // A killed sender resets its connection.
       for (const each of [socket, lines]) each.on('error', () => {});
@@ -68,7 +73,9 @@ export class MailServer {
         isInData = /^data$/i.test(line);
         socket.write(`${isInData ? 354 : /^quit$/i.test(line) ? 221 : 250} ok\r\n`);
       });
-    }).listen(25, host);
+    })
+      .listen(25, host)
+      .unref();
   }
 
   /** When each recipient first got a mail with this subject, in the order of arrival. */

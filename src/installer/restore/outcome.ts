@@ -74,6 +74,8 @@ export function describeRestore(record: RestoreRecord, outcome: Outcome): string
     lost.length > 0 &&
       `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
     ...outcome.blockedVolumes,
+    !record.isDrill &&
+      "If the machines have new addresses, change your DNS records before you resume. If Traefik fails to get a site's certificate, it does not try again until it is restarted.",
     'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true',
     record.isDrill
       ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'

@@ -17,7 +17,7 @@ export interface ReceivedRequest {
  * An HTTP server that records its requests. `/hang` never responds, `/moved` redirects, and
  * `/discord` refuses a `content` of more than 2,000 characters, as Discord does.
  */
-export async function startReceiver(t: Test) {
+export async function startReceiver(t: Pick<Test, 'teardown'>, host = '127.0.0.1') {
   const requests: ReceivedRequest[] = [];
   const server = createServer(async (request, response) => {
     const { url: path = '', method = '', headers } = request;
@@ -26,7 +26,7 @@ export async function startReceiver(t: Test) {
     const status = isTooLong ? 400 : path === '/moved' ? 307 : path === '/hang' ? null : 200;
     requests.push({ path, method, headers, body, status, at: Date.now() });
     if (status !== null) response.writeHead(status, { location: '/elsewhere' }).end();
-  }).listen(0, '127.0.0.1');
+  }).listen(0, host);
   await once(server, 'listening');
   t.teardown(() => {
     server.closeAllConnections();
@@ -35,7 +35,7 @@ export async function startReceiver(t: Test) {
   const { port } = server.address() as AddressInfo;
   return {
     requests,
-    url: (path: string): string => `http://127.0.0.1:${port}${path}`,
+    url: (path: string): string => `http://${host}:${port}${path}`,
     to: (path: string): ReceivedRequest[] => requests.filter((each) => each.path === path),
   };
 }

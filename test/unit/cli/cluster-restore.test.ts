@@ -2,7 +2,11 @@
 import { clusterDigest } from '../../../src/client/fetch-ca.js';
 import type { RestoreRecord } from '../../../src/installer/facts.js';
 import { parseClusterFile } from '../../../src/installer/file.js';
-import { hasOldAddress } from '../../../src/installer/restore/outcome.js';
+import {
+  describeRestore,
+  hasOldAddress,
+  type Outcome,
+} from '../../../src/installer/restore/outcome.js';
 import {
   checkContinuation,
   checkOldManagers,
@@ -107,6 +111,13 @@ t.test('a definition is named if it has the address of a manager that is gone', 
     false,
     false,
   ]);
+});
+
+t.test('the DNS records are changed before the work starts, but not for a drill', async (t) => {
+  const cluster = { nodes: [] } as unknown as Outcome['cluster'];
+  const outcome = { cluster, blockedVolumes: [], stale: [], isPaused: true, pendingTasks: 0 };
+  t.match(describeRestore(RECORD, outcome).join('\n'), /DNS records.*quorate resume$/s);
+  t.notMatch(describeRestore({ ...RECORD, isDrill: true }, outcome).join('\n'), /DNS/);
 });
 
 const parseBackups = (text: string) =>

@@ -1,0 +1,44 @@
+import t from '../exact-tap.js';
+import type { Visit } from '../week/visitors.js';
+import { countLosses } from './losses.js';
+
+const visit = (id: string, more: Partial<Visit> = {}): Visit => ({
+  id,
+  email: `${id}@`,
+  isDeclined: false,
+  startMs: 0,
+  endMs: 1,
+  failure: null,
+  ...more,
+});
+const toArrivals = (...ids: string[]) => new Map(ids.map((id) => [`${id}@`, 0]));
+
+t.test('each kind of loss is counted, but only for the given visits', async (t) => {
+  const visits = [
+    ...['good', 'twice', 'stuck', 'lost', 'vanished'].map((id) => visit(id)),
+    visit('declined', { isDeclined: true }),
+    visit('refused', { failure: 'status 502' }),
+  ];
+  const losses = countLosses(visits, {
+    orders: new Map(
+      Object.entries({ good: 'paid', twice: 'paid', stuck: 'new', declined: 'declined' }),
+    ),
+    charges: ['good', 'twice', 'twice', 'lost', 'earlier', 'earlier'],
+    recognized: ['good', 'earlier'],
+    confirmations: toArrivals('good', 'twice', 'stuck', 'lost', 'declined'),
+    receipts: toArrivals('good', 'twice'),
+    repeatedMails: ['twice@', 'earlier@'].map((recipient) => ({ subject: 'Hello', recipient })),
+  });
+  t.same(losses, {
+    'orders acknowledged': 6,
+    'orders refused': 1,
+    'orders lost': 2,
+    'orders lost, but paid for': 1,
+    'orders left in the state "new"': 1,
+    'payments repeated': 1,
+    'repeats that the idempotency key stopped': 1,
+    'payments skipped': 2,
+    'mails repeated': 1,
+    'mails skipped': 2,
+  });
+});

@@ -95,13 +95,19 @@ class Subject {
   }
 
   async waitForText(text: string): Promise<void> {
-    await waitFor(text, async () => (await this.#read()).stdout.includes(text));
+    await waitFor(text, async () =>
+      Object.values(await this.#read()).some((stream) => stream.includes(text)),
+    );
+  }
+
+  async exit(script: string): Promise<void> {
+    this.#send(`${script}\nexit`);
+    await this.docker.wait(this.id);
   }
 
   /** Lets the container exit, and returns the stored log and the output of the result. */
   async finish(script = '') {
-    this.#send(`${script}\nexit`);
-    await this.docker.wait(this.id);
+    await this.exit(script);
     await this.#copied;
     const all = { ...(await this.#read()), result: this.#worker.output.result().output };
     this.stopWorker();
@@ -172,8 +178,9 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     throw new Error('the worker always read the whole log');
   };
 
+  const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
+
   await t.test('a rotated log is continued, also within lines and secrets', async (t) => {
-    const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
     const { stdout, stderr, result } = await tellUntilContinued(async () => {
       const subject = await start(small);
       await subject.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
@@ -188,6 +195,46 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     t.equal(stdout.slice(count(10_000).length), `is ***\nhalf of swo***\n${count(300)}last`);
     t.equal(stderr, 'begun and ended\n');
     t.match(result, /^10000$/m, 'the result has output from before the restart');
+  });
+
+  await t.test('a rotated log is continued if the container has exited meanwhile', async (t) => {
+    const { stdout, stderr } = await tellUntilContinued(async () => {
+      const subject = await start(small);
+      await subject.run('seq 10000; sleep 2.5; echo seen; printf half');
+      await subject.waitForText('half');
+      subject.stopWorker();
+      await subject.exit('echo " a line"; seq 300; printf last >&2');
+      subject.restartWorker();
+      return subject;
+    }, '');
+    t.ok(stdout === `${count(10_000)}seen\nhalf a line\n${count(300)}`, 'stdout is complete');
+    t.equal(stderr, 'last');
+  });
+
+  await t.test('a progress bar, whose line does not end, is continued', async (t) => {
+    /** Docker logs such a line in parts of 16 KiB, which are about 3,500 of these steps. */
+    const draw = (from: number, to: number): string => `printf '%s\\r' $(seq ${from} ${to})`;
+    const check = async (name: string, unseenSteps: number, steps: number) => {
+      const { stdout, stderr } = await tellUntilContinued(async () => {
+        const subject = await start();
+        await subject.run(`echo first; echo here >&2; sleep 0.1; ${draw(1, 100)}`);
+        await subject.waitForText('\r100\r');
+        subject.stopWorker();
+        await subject.run(`${draw(101, unseenSteps)}; echo away >&2`);
+        subject.restartWorker();
+        await subject.waitForText('away');
+        await subject.run(draw(unseenSteps + 1, steps));
+        if (steps > 10_000) await subject.waitForText('\r10000\r');
+        return subject;
+      }, '');
+      t.ok(stdout === `first\n${count(steps).replaceAll('\n', '\r')}`, name);
+      t.equal(stderr, 'here\naway\n', 'no gap is marked');
+    };
+    await Promise.all([
+      check('the bar appears while the program runs', 200, 20_000),
+      check('a part was logged while the worker was away', 5000, 20_000),
+      check('the program exits within the line', 200, 5000),
+    ]);
   });
 
   await t.test("a control group gives the same figures as the engine's statistics", async (t) => {

@@ -43,3 +43,16 @@ t.test("the beginning of an attachment is found in the engine's log", async (t) 
   ] as const)
     t.equal(countUnattached(parse(attached), parse(logged), times), expected, name);
 });
+
+t.test('a burst of equal lines is not compared once for each of its lines', async (t) => {
+  let reads = 0;
+  const burst: Line[] = new Array(1000).fill({
+    at: 10_000,
+    get text() {
+      reads++;
+      return '\n';
+    },
+  });
+  t.equal(countUnattached(burst, burst, { attachedAt: 10_000, readAt: 12_000 }), 0);
+  t.ok(reads < 10 * burst.length, `${reads} reads`);
+});

@@ -147,6 +147,7 @@ export class ContainerOutput {
       clock: this.#clock,
       signal: AbortSignal.any([signal, givenUp.signal]),
       markGap: (reason) => this.markGap(reason),
+      noteProgress: () => this.frames++,
       copy: (line) => {
         this.frames++;
         this.#stored = null;

@@ -1,10 +1,11 @@
 /**
- * Continues the stored log of a running Docker container after a restart of the worker, without
- * reading the engine's whole log (docs/decisions/worker.md).
+ * Continues the stored log of a Docker container after a restart of the worker, without reading the
+ * engine's whole log (docs/decisions/worker.md).
  *
  * 1. Find the end of the stored log in the engine's log.
  * 2. Attach to the container, and find the beginning of the attachment in the engine's log.
- * 3. Copy the lines between these two places from the engine's log.
+ * 3. Copy the lines between these two places from the engine's log. If the container has exited,
+ *    copy the rest of that log instead, and stop.
  * 4. Copy the attachment. The first line of each stream is taken from the engine's log instead,
  *    because the container may have written the beginning of that line before the attachment.
  *
@@ -36,6 +37,8 @@ const LOOKUP_TRIES = 10;
 const LOOKUP_PAUSE_MS = 200;
 /** How much earlier than its arrival here the engine may have logged a line that is looked up. */
 const LOOKUP_WINDOW_MS = 10_000;
+/** When the attachment has this much of an unfinished line, the engine has logged half of it. */
+const LONG_LINE_BYTES = 2 * LINE_PART_BYTES;
 const LINE_FEED = Buffer.from('\n');
 
 type ByStream<Value> = Record<OutputStream, Value>;
@@ -46,12 +49,19 @@ interface LogPosition {
   readonly bytes: ByStream<number>;
 }
 
+const END_OF_LOG: LogPosition = {
+  since: Number.POSITIVE_INFINITY,
+  bytes: { stdout: 0, stderr: 0 },
+};
+
 /** The first line of a stream in the attachment, until that line has been copied. */
 interface FirstLine {
   /** The whole line, if it was in the engine's log when the attachment was compared. */
   readonly logged: string | null;
   /** The engine logs the line at this time or later. */
   readonly since: WallTime;
+  /** The parts of a long line that step 3 has copied. The engine gives all parts the same time. */
+  copied: { readonly length: number; readonly loggedAt: WallTime } | null;
   /** What the attachment has delivered of the line so far, and when it began to. */
   text: string;
   beganAt: WallTime | null;
@@ -66,6 +76,8 @@ export interface ContinuationOptions {
   readonly signal: AbortSignal;
   copy(line: LogLine): void;
   markGap(reason: string): void;
+  /** Called for each frame that is read from the engine's log, even if the frame is not copied. */
+  noteProgress(): void;
 }
 
 export class LogContinuation {
@@ -98,7 +110,10 @@ export class LogContinuation {
     const attachment = new Attachment(stream, clock);
     const attachedAt = clock.wallMs();
     // If the container exited just before the attach, the stream never ends.
-    if ((await docker.inspect(id)).State.Status === 'exited') return false;
+    if ((await docker.inspect(id)).State.Status === 'exited') {
+      await this.#copyBetween(from, END_OF_LOG);
+      return true;
+    }
     await pause(clock, 2 * TOLERANCE_MS, signal);
     const to = await this.#findAttachment(attachment, requestedAt, attachedAt);
     if (to === null) return false;
@@ -154,6 +169,7 @@ export class LogContinuation {
       this.#firstLines.set(stream, {
         logged: lines[count]?.text ?? null,
         since: Math.max(requestedAt, (lines[count - 1]?.at ?? 0) + 1),
+        copied: null,
         text: '',
         beganAt: null,
       });
@@ -178,6 +194,10 @@ export class LogContinuation {
       }
       if (toSkip[stream] > 0) toSkip[stream] -= bytes.length;
       else this.#copyLogged(line);
+      const first = this.#firstLines.get(stream);
+      if (first === undefined) continue;
+      const length = (first.copied?.length ?? 0) + bytes.length;
+      first.copied = bytes.at(-1) === LINE_FEED[0] ? null : { length, loggedAt };
     }
   }
 
@@ -190,8 +210,11 @@ export class LogContinuation {
         continue;
       }
       const lineEnd = frame.bytes.indexOf(LINE_FEED) + 1;
+      const wasShort = first.text.length < LONG_LINE_BYTES;
       first.text += frame.bytes.toString('latin1', 0, lineEnd || undefined);
       first.beganAt ??= frame.loggedAt;
+      if (lineEnd === 0 && wasShort && first.text.length >= LONG_LINE_BYTES)
+        if (await this.#joinLongLine(frame.stream, first, frame.loggedAt)) continue;
       if (lineEnd === 0 && first.text.length < MAX_COMPARED_BYTES) continue;
       await this.#copyFirstLine(frame.stream, first, frame.loggedAt);
       if (lineEnd > 0) copy({ ...frame, bytes: frame.bytes.subarray(lineEnd) });
@@ -203,23 +226,50 @@ export class LogContinuation {
       await this.#copyFirstLine(stream, first, this.#options.clock.wallMs());
   }
 
+  /**
+   * A progress bar may not end its line for hours, so the line is joined before its end. Returns
+   * false if the attachment fits several places in the line, as it does in a row of dots.
+   */
+  async #joinLongLine(
+    stream: OutputStream,
+    first: FirstLine,
+    loggedAt: WallTime,
+  ): Promise<boolean> {
+    const logged = await this.#findLine(stream, first, loggedAt);
+    const sample = first.text.slice(0, LINE_PART_BYTES);
+    const offset = logged.indexOf(sample);
+    const isCertain =
+      offset >= 0 && offset === logged.lastIndexOf(sample) && logged.length > LINE_PART_BYTES;
+    if (!isCertain) return false;
+    this.#firstLines.delete(stream);
+    const text = (logged.slice(0, offset) + first.text).slice(first.copied?.length);
+    this.#copyLogged({ stream, bytes: Buffer.from(text, 'latin1'), loggedAt });
+    return true;
+  }
+
   async #copyFirstLine(stream: OutputStream, first: FirstLine, loggedAt: WallTime): Promise<void> {
     const { clock, signal, copy, markGap } = this.#options;
     this.#firstLines.delete(stream);
-    const since = Math.max(first.since, Math.floor(first.beganAt ?? loggedAt) - LOOKUP_WINDOW_MS);
-    let text = first.logged ?? (await this.#findLine(stream, since));
+    let text = first.logged ?? (await this.#findLine(stream, first, loggedAt));
     for (let tries = 1; text.length < first.text.length && tries < LOOKUP_TRIES; tries++) {
       await pause(clock, LOOKUP_PAUSE_MS, signal);
-      text = await this.#findLine(stream, since);
+      text = await this.#findLine(stream, first, loggedAt);
     }
-    if (text.endsWith(first.text))
-      return this.#copyLogged({ stream, bytes: Buffer.from(text, 'latin1'), loggedAt });
+    // `#read` ends every long line with a line feed, but only the attachment shows if there was one.
+    if (text.length > LINE_PART_BYTES && !first.text.endsWith('\n')) text = text.replace(/\n$/, '');
+    if (text.endsWith(first.text)) {
+      const bytes = Buffer.from(text.slice(first.copied?.length), 'latin1');
+      return this.#copyLogged({ stream, bytes, loggedAt });
+    }
     markGap("the worker restarted, and the engine's log lacks the beginning of the next line");
     copy({ stream, bytes: Buffer.from(first.text, 'latin1'), loggedAt });
   }
 
-  /** Returns as much as the engine has logged of the stream's first line since that time. */
-  async #findLine(wanted: OutputStream, since: WallTime): Promise<string> {
+  /** Returns as much as the engine has logged of the stream's first line. */
+  async #findLine(wanted: OutputStream, first: FirstLine, nowMs: WallTime): Promise<string> {
+    const since =
+      first.copied?.loggedAt ??
+      Math.max(first.since, Math.floor(first.beganAt ?? nowMs) - LOOKUP_WINDOW_MS);
     let text = '';
     for await (const { stream, bytes } of this.#readSince(since)) {
       if (stream === wanted) text += bytes.toString('latin1');
@@ -265,9 +315,10 @@ export class LogContinuation {
 
   /** Restores the line feed that Docker 20 drops after the last part of a long line. */
   async *#read(range: LogRange): AsyncGenerator<LogLine> {
-    const { docker, id, signal } = this.#options;
+    const { docker, id, signal, noteProgress } = this.#options;
     const inLongLine = { stdout: false, stderr: false };
     for await (const frame of readFrames(await docker.logs(id, range, signal))) {
+      noteProgress();
       const line = parseLogFrame(frame);
       const { stream, bytes } = line;
       const isOpen = bytes.at(-1) !== LINE_FEED[0];

@@ -94,11 +94,14 @@ export function countUnattached(
   { attachedAt, readAt }: AttachTimes,
 ): number | null {
   return findOnlyCount(logged, attachedAt + TOLERANCE_MS, (count) => {
+    // Only a very new line may still be missing from one of the sources. PERF: this is checked
+    // first, because a burst of 50,000 equal lines would otherwise be compared 50,000 times.
+    const shared = Math.min(attached.length, logged.length - count);
+    const missing = attached[shared] ?? logged[count + shared];
+    if (missing !== undefined && missing.at <= readAt - TOLERANCE_MS) return false;
     for (let index = 0; ; index++) {
       const [ours, theirs] = [attached[index], logged[count + index]];
-      // Only a very new line may still be missing from one of the sources.
-      if (ours === undefined || theirs === undefined)
-        return ((ours ?? theirs)?.at ?? readAt) > readAt - TOLERANCE_MS;
+      if (ours === undefined || theirs === undefined) return true;
       // The attachment may begin in the middle of a line.
       if (index === 0 ? !theirs.text.endsWith(ours.text) : theirs.text !== ours.text) return false;
     }

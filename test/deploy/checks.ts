@@ -44,7 +44,7 @@ export const listParts: ListParts = () => [
   },
   {
     name: 'systemd',
-    what: "The shipped units run in a QEMU guest with systemd. GUEST_TREE=folder keeps the guest's Debian.",
+    what: "The shipped units run in a QEMU guest with systemd, cgroup v2 and Docker. GUEST_TREE=folder keeps the guest's Debian.",
     tier: 'nightly',
     command: runProgram('deploy/systemd-guest'),
     tools: ['root', 'qemu-system-x86_64', 'debootstrap'],

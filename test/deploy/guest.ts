@@ -24,7 +24,7 @@ export const STEP_TIMEOUT_MS = 600_000;
 
 /** The cloud kernel has NVMe and ext4 built in, so it boots without an initrd. */
 const PACKAGES =
-  'systemd,systemd-sysv,dbus,udev,kmod,procps,iproute2,openssh-server,libstdc++6,libpam-systemd,linux-image-cloud-amd64';
+  'systemd,systemd-sysv,dbus,udev,kmod,procps,iproute2,openssh-server,libstdc++6,libpam-systemd,linux-image-cloud-amd64,docker.io,busybox-static';
 
 /** Returns why this machine cannot run the guest, or null. */
 export function guestUnavailable(): string | null {
@@ -54,6 +54,8 @@ export function buildGuest(baseTree: string, directory: string): void {
     debootstrap(`${baseTree}.partial`, PACKAGES);
     renameSync(`${baseTree}.partial`, baseTree);
   }
+  if (!existsSync(join(baseTree, 'usr/sbin/dockerd')))
+    throw new Error(`${baseTree} was made before the guest had Docker: delete it, and try again`);
   const root = join(directory, 'root');
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(root, path)), { recursive: true });
@@ -97,6 +99,8 @@ export function buildGuest(baseTree: string, directory: string): void {
     '[Service]\nWatchdogSec=10min\nEnvironment=QUORATE_LEASE=2m QUORATE_WORKER_HEARTBEAT=15s\n',
   );
   must('chroot', [root, 'systemctl', 'enable', 'systemd-networkd']);
+  // The case that needs Docker starts it, so that the other cases do not pay for it.
+  must('chroot', [root, 'systemctl', 'disable', 'docker.service', 'docker.socket', 'containerd']);
   const kernel = readdirSync(join(root, 'boot')).find((name) =>
     name.startsWith('vmlinuz-'),
   ) as string;
@@ -155,7 +159,8 @@ export class Guest {
         '-kernel',
         'kernel',
         '-append',
-        'root=/dev/nvme0n1 rootwait rw console=ttyS0 mitigations=off quiet no_timer_check',
+        // The guest lacks AppArmor's tools, without which Docker starts no container under AppArmor.
+        'root=/dev/nvme0n1 rootwait rw console=ttyS0 mitigations=off quiet no_timer_check apparmor=0',
       ],
       [
         '-drive',

@@ -8,6 +8,7 @@ import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
 import t, { type Test } from '../exact-tap.js';
 import { eventually, GUEST_ADDRESS, Guest, STEP_TIMEOUT_MS } from './guest.js';
 import { scriptsUnder } from './page.js';
+import { checkContainers } from './systemd-containers.js';
 import { allocate, forkUntilRejected } from './workloads.js';
 
 const [, , directory] = process.argv;
@@ -205,7 +206,7 @@ t.test(
 t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
   const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { maxAttempts: 2 });
   await running(id);
-  // The guest has no container engine, so this stands for the script that kills a container.
+  // No container engine is running yet, so this stands for the script that kills a container.
   await guest.sh(`echo 'mkdir "/run/stopped"' > /run/quorate-worker/test.pl`);
   await guest.sh('systemctl kill --signal KILL --kill-whom main quorate-worker');
   t.match(await finished(id), { state: 'succeeded' });
@@ -224,3 +225,7 @@ t.test('a worker without root warns, and still enforces limits', { skip }, async
   t.equal(await output(`exec ${forkUntilRejected(200)}`), '149');
   await checkLimits(t);
 });
+
+t.test("the figures and the log of a container under Debian's Docker", { skip }, (t) =>
+  checkContainers(t, guest, client),
+);

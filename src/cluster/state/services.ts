@@ -28,6 +28,12 @@ export class Services {
   readonly dirtyInstances = new Map<TaskId, Instance | null>();
   #serviceBytes = 0;
   #staticPorts: readonly number[] | null = null;
+  #changeCount = 0;
+
+  /** Grows with each change of a service or instance. It is not stored, so `apply` must not read it. */
+  get changeCount(): number {
+    return this.#changeCount;
+  }
 
   get bytes(): number {
     return this.#serviceBytes + this.instances.size * INSTANCE_BYTES;
@@ -85,6 +91,7 @@ export class Services {
     this.#sizes.set(service.id, bytes);
     this.byId.set(service.id, service);
     this.dirty.set(service.id, service);
+    this.#changeCount++;
   }
 
   remove(id: string): void {
@@ -97,6 +104,7 @@ export class Services {
     if (![...this.byId.values()].some((each) => each.application === application))
       this.applicationNodes.delete(application);
     this.dirty.set(id, null);
+    this.#changeCount++;
   }
 
   putInstance(instance: Instance): void {
@@ -105,6 +113,7 @@ export class Services {
     this.#byService.set(serviceId, siblings.set(id, instance));
     this.instances.set(id, instance);
     this.dirtyInstances.set(id, instance);
+    this.#changeCount++;
   }
 
   removeInstance({ id, serviceId }: Instance): void {
@@ -113,5 +122,6 @@ export class Services {
     if (siblings?.size === 0) this.#byService.delete(serviceId);
     this.instances.delete(id);
     this.dirtyInstances.set(id, null);
+    this.#changeCount++;
   }
 }

@@ -30,6 +30,8 @@ export interface CheckTarget {
 
 /** A starting instance is checked at least this often, so that a rollout does not wait for it. */
 const STARTING_INTERVAL_MS = 500;
+/** The network checks of healthy instances share this many moments in each interval. */
+const ROUNDS_PER_INTERVAL = 5;
 /**
  * How long a container engine may take to start a check's command and to report its exit. A busy
  * engine needs seconds, which say nothing about the instance, and so are not part of the timeout.
@@ -83,9 +85,20 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     } else if (failures >= check.failureThreshold)
       // `starting` unlists an adopted instance, which may have been healthy before.
       report(isStarting ? 'starting' : 'unhealthy', problem);
-    await pauseUntilNext();
+    // A failing instance gets its whole interval to recover. Commands stay spread out, because each
+    // command starts a process.
+    if (problem !== null || check.type === 'command') await pauseUntilNext();
+    else await pause(clock, getMsUntilRound(clock, check.interval), signal);
   }
 }
+
+/**
+ * Returns the time until the last round that is at most `intervalMs` away. With an interval of 5 s,
+ * a check that has ended at 12.3 s is repeated at 17 s, at 22 s and so on, together with the checks
+ * of other instances. PERF: a check costs a third less if the worker does not wake up for it alone.
+ */
+const getMsUntilRound = (clock: Clock, intervalMs: number): number =>
+  Math.ceil(intervalMs - (clock.nowMs() % (intervalMs / ROUNDS_PER_INTERVAL)));
 
 async function checkInTime(
   check: Exclude<HealthCheck, { readonly type: 'none' }>,

@@ -1,4 +1,6 @@
+import { isLeaving, observe } from '../../../cluster/queries/services.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { isLow } from '../../../model/node-usage.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
@@ -13,6 +15,8 @@ const BYTES_PER_CHANGE = 128;
 const INTERVAL_MS = 100;
 /** Even while the state does not change, every service is planned this often. */
 const REST_MS = 5000;
+/** A steady service rests for at most this long after a change of other things, such as jobs. */
+const BUSY_REST_MS = 1000;
 
 /**
  * Starts and stops the instances of services. It writes nothing while all are as they should be.
@@ -20,6 +24,9 @@ const REST_MS = 5000;
  * After each change of the state, every service is planned. While the state then stays the same, a
  * service that needs nothing now, and would need nothing REST_MS later, rests until then. A service
  * with an earlier deadline, such as the end of a backoff, is planned in every pass.
+ *
+ * In a cluster that runs jobs, the state changes before every pass. So a change that has touched no
+ * service, instance or node only shortens the rest of a steady service to BUSY_REST_MS.
  */
 export function serviceController({ watches, usage, handoffCache }: ControllerContext): Controller {
   let cursor: Iterator<Service> | null = null;
@@ -27,7 +34,9 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
   let wasPaused = false;
   /** The revision of the state for which `restsUntil` holds. */
   let plannedRevision = -1;
-  /** Has the services that were planned at that revision, with 0 for those that do not rest. */
+  let plannedChangeCount = -1;
+  let hasNodeChanged = false;
+  /** Has the services whose last plan still holds, with 0 for those that do not rest. */
   const restsUntil = new Map<string, ClusterTime>();
   /** The earliest end of a rest among the services that the cursor has passed. */
   let earliestEnd = 0;
@@ -38,6 +47,9 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
     idleMs({ services, revision }, now) {
       if (services.byId.size === 0) return Number.POSITIVE_INFINITY;
       return Math.max(INTERVAL_MS, revision === plannedRevision ? allRestUntil - now.cluster : 0);
+    },
+    onEvent({ type }) {
+      if (type === 'nodeChanged' || type === 'nodeRemoved') hasNodeChanged = true;
     },
     *reconcile(state, now) {
       const { services, nodes } = state;
@@ -50,8 +62,13 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
       if (isPaused || wasPaused) pausedAt = now.cluster;
       wasPaused = isPaused;
       if (state.revision !== plannedRevision) {
+        if (hasNodeChanged || services.changeCount !== plannedChangeCount) restsUntil.clear();
+        for (const [id, end] of restsUntil)
+          if (isSteady(state, id)) restsUntil.set(id, Math.min(end, now.cluster + BUSY_REST_MS));
+          else restsUntil.delete(id);
         plannedRevision = state.revision;
-        restsUntil.clear();
+        plannedChangeCount = services.changeCount;
+        hasNodeChanged = false;
         earliestEnd = allRestUntil = 0;
       }
       if (now.cluster < allRestUntil) return;
@@ -82,8 +99,8 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
           continue;
         }
         const change = planService(context, service);
-        // PERF: the state of a busy cluster changes before every pass, so its services never rest,
-        // and they are not planned a second time to find that out.
+        // PERF: during a deploy, the next change of the state would end the rest at once. So a
+        // service is asked whether it can rest only after its plan has held for one pass.
         const rests = change === null && restEnd !== undefined && canRest(context, service);
         const nextEnd = rests ? now.cluster + REST_MS : 0;
         restsUntil.set(id, nextEnd);
@@ -98,6 +115,22 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
       if (commands.length > 0) yield { commands, bytes: changes * BYTES_PER_CHANGE };
     },
   };
+}
+
+/**
+ * Whether all instances of the service are healthy, and may stay where they are. Any other service
+ * may be waiting for the room that a job frees.
+ */
+function isSteady(state: ClusterState, id: string): boolean {
+  const service = state.services.byId.get(id);
+  const instances = state.services.instancesOf(id);
+  if (service === undefined || service.isRemoving || isRollingOut(service)) return false;
+  if (instances.size !== (service.replicas ?? instances.size)) return false;
+  for (const instance of instances.values()) {
+    const { state: health, nodeId } = observe(state, instance);
+    if (health !== 'healthy' || nodeId === null || isLeaving(state.nodes.get(nodeId))) return false;
+  }
+  return true;
 }
 
 /**

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { lookup } from 'node:dns/promises';
-import { constants, existsSync, mkdtempSync } from 'node:fs';
+import { constants, existsSync, mkdtempSync, readFileSync } from 'node:fs';
 import { mkdir, open, readdir, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -57,19 +57,21 @@ export class HostsFiles {
     const isWanted = ({ name }: Pick<HostEntry, 'name'>) =>
       !extra.some((each) => each.name === name);
     const entries = this.#entries.get(application)?.filter(isWanted);
+    // PERF: the worker compares every file every ten seconds. An asynchronous read would wake the
+    // worker and a thread of its pool several times for each file.
+    const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
+    const [known = ''] = before.split(HEALTHY_HEADING);
+    const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
+    const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
+    const head =
+      remote === undefined && known !== '' ? [known] : [LOCAL_LINES, extraLines, ...lines];
+    const tail = healthy.filter(isWanted).map(toLine);
+    // A mount would not follow a rename, and after a truncation a reader could find no names.
+    const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
+    if (text === before) return path;
     await mkdir(directory, { recursive: true });
-    const file = await open(path, constants.O_RDWR | constants.O_CREAT);
+    const file = await open(path, constants.O_WRONLY | constants.O_CREAT);
     try {
-      const before = await file.readFile('utf8');
-      const [known = ''] = before.split(HEALTHY_HEADING);
-      const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
-      const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
-      const head =
-        remote === undefined && known !== '' ? [known] : [LOCAL_LINES, extraLines, ...lines];
-      const tail = healthy.filter(isWanted).map(toLine);
-      // A mount would not follow a rename, and after a truncation a reader could find no names.
-      const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
-      if (text === before) return path;
       await file.chmod(0o644);
       await file.write(text, 0);
       return path;

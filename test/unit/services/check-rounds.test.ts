@@ -1,0 +1,53 @@
+/** When the worker checks its instances. The connections are real, and the test moves the time. */
+import { once } from 'node:events';
+import { type AddressInfo, createServer } from 'node:net';
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { watchHealth } from '../../../src/worker/services/health.js';
+import t from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+
+/** Returns the times of the first four checks of an instance that the worker adopts at `startMs`. */
+async function listCheckTimes(type: 'tcp' | 'command', port: number, startMs: number) {
+  const clock = new ManualClock();
+  clock.set(startMs);
+  const ending = new AbortController();
+  const times: number[] = [];
+  const timing = { interval: 5000, timeout: 2000, failureThreshold: 1 };
+  const advance = async (): Promise<void> => {
+    if (times.push(clock.nowMs()) === 4) return ending.abort();
+    await nextTurn();
+    await clock.step();
+  };
+  await watchHealth({
+    options: {
+      service: 'api',
+      version: 1,
+      ports: [],
+      healthCheck: type === 'tcp' ? { ...timing, type, port } : { ...timing, type, argv: ['true'] },
+      healthyDeadline: 60_000,
+      imageDigest: null,
+      shutdownDelay: 0,
+    },
+    imageCheck: null,
+    ranMs: 3_600_000,
+    isPublished: false,
+    clock,
+    signal: ending.signal,
+    runCommand: async () => ({ error: null, output: '' }),
+    getEndpoint: () => ({ host: '127.0.0.1', port }),
+    report: () => void advance(),
+  });
+  return times;
+}
+
+t.test('only network checks that pass are moved, and never to a later time', async (t) => {
+  const server = createServer((socket) => socket.on('error', () => {}));
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const { port } = server.address() as AddressInfo;
+  for (const startMs of [12_000, 12_300, 12_999])
+    t.same(await listCheckTimes('tcp', port, startMs), [startMs, 17_000, 22_000, 27_000]);
+  const unmoved = [12_300, 17_300, 22_300, 27_300];
+  t.same(await listCheckTimes('command', port, 12_300), unmoved);
+  await once(server.close(), 'close');
+  t.same(await listCheckTimes('tcp', port, 12_300), unmoved);
+});

@@ -398,6 +398,7 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/worker/executors/handler/handler-thread.ts',
     'src/worker/connection/connection-thread.ts',
     'src/backups/age-thread.ts',
+    'src/backups/s3-thread.ts',
     'examples/counter.ts',
   ];
   const read = new Set(

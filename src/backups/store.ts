@@ -1,6 +1,7 @@
 import { STORE_URL_PATTERN, type StoreAddress, type StoreCredentials } from '../model/backup.js';
 import { fieldError } from '../protocol/errors.js';
 import type { ObjectStore, StoreOptions } from './object-store.js';
+import { ThreadedStore } from './threaded-store.js';
 
 /** Throws a QuorateError with the code invalidRequest if the address cannot be that of a store. */
 export function checkAddress({ to, endpoint }: StoreAddress): void {
@@ -25,7 +26,5 @@ export async function openStore(
   options: StoreOptions = {},
 ): Promise<ObjectStore> {
   checkAddress(address);
-  // The AWS SDK is large, and a process without a store never needs it.
-  const { S3Store } = await import('./s3.js');
-  return new S3Store(address, credentials, options);
+  return ThreadedStore.open(address, credentials, options);
 }

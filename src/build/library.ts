@@ -40,6 +40,7 @@ const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' })
   path.endsWith('.pl'),
 );
 const AGE_THREAD = 'backups/age-thread.js';
+const S3_THREAD = 'backups/s3-thread.js';
 /** Each thread of a worker is a JSON string, which an application's bundler takes along. */
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
 
@@ -65,7 +66,9 @@ const REPLACED: Record<string, string> = {
   'dist/src/backups/assets.js': `
     import { Worker } from 'node:worker_threads';
     export const startAgeThread = (options) =>
-      new Worker(require('./${toAssetFile(AGE_THREAD)}'), { ...options, eval: true });`,
+      new Worker(require('./${toAssetFile(AGE_THREAD)}'), { ...options, eval: true });
+    export const startS3Thread = (options) =>
+      new Worker(require('./${toAssetFile(S3_THREAD)}'), { ...options, eval: true });`,
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
@@ -167,7 +170,7 @@ for (const [name, path] of Object.entries(ENTRIES)) {
   );
 }
 
-for (const path of [...THREADS.map((path) => `worker/${path}`), AGE_THREAD]) {
+for (const path of [...THREADS.map((path) => `worker/${path}`), AGE_THREAD, S3_THREAD]) {
   const [chunk] = await bundle({
     input: `dist/src/${path}`,
     write: false,

@@ -18,6 +18,7 @@ import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import type { ObjectStore } from '../../../src/backups/object-store.js';
 import { probeStore } from '../../../src/backups/probe.js';
 import { prune } from '../../../src/backups/retention.js';
+import { S3Store } from '../../../src/backups/s3.js';
 import { openStore } from '../../../src/backups/store.js';
 import { PART_BYTES, uploadData, writeManifest } from '../../../src/backups/upload.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
@@ -102,10 +103,16 @@ for (const kind of STORE_KINDS)
         [{ endpoint: 'http://127.0.0.1:1' }, 'storeUnreachable', /ECONNREFUSED/],
       ] as const)
         await t.rejects(probe(changes), { code, message });
+      // The thread of an opened store has a Date of its own, so this store runs in the test's thread.
+      const direct = new S3Store(real.address, real.credentials, { maxAttempts: 1 });
+      t.teardown(() => direct.close());
       const { now } = Date;
       Date.now = () => now() - 3 * 86_400_000;
       await t
-        .rejects(probe(), { code: 'storeMisconfigured', message: /a clock is wrong/ })
+        .rejects(probeStore(direct, 'one', systemRandom), {
+          code: 'storeMisconfigured',
+          message: /a clock is wrong/,
+        })
         .finally(() => Object.assign(Date, { now }));
     });
 

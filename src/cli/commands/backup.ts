@@ -4,6 +4,8 @@ import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { nearest } from '../../protocol/nearest.js';
+import { UsageError } from '../../terminal/exit.js';
 import { formatTime, pluralize, print, printResult, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { createTokenFile } from '../../terminal/token-file.js';
@@ -39,7 +41,8 @@ export const command = (): Command =>
       '--data-dir <directory>',
       'make the backup from the data directory of a stopped manager, instead of from the running cluster',
     )
-    .action(async (file: string, flags: Flags) => {
+    .action(async (file: string, flags: Flags, self: Command) => {
+      rejectMistypedCommand(file, flags, self);
       requireNewFile(file, flags);
       const bytes = await withProgress('backup', async (onBytes) =>
         flags.dataDir === undefined
@@ -61,6 +64,41 @@ export const command = (): Command =>
     .addCommand(deleteCommand())
     .addCommand(newKey())
     .addCommand(ageIdentity());
+
+/** Words that people expect to be commands, and what they should type instead. */
+const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
+  'backup --help': ['help'],
+  'backup now': ['create', 'make', 'add', 'run', 'start', 'upload'],
+  'backup store': ['status', 'set', 'config'],
+  'backup inspect': ['show', 'info'],
+  'backup verify': ['check'],
+  'backup download': ['get'],
+  'backup delete': ['rm', 'del', 'remove', 'prune'],
+  restore: ['restore'],
+};
+/** These words are one letter away from a command, but they are more likely to be names of files. */
+const LIKELY_FILES = ['last', 'new'];
+
+/**
+ * Any word that is not a subcommand is the name of a file, so `quorate backup lsit` would write a
+ * backup. Scripts may use bare names such as `nightly`, so only a word that looks like a command is
+ * rejected, and only if no flag shows that a file is meant.
+ */
+function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Command): void {
+  if (force === true || dataDir !== undefined) return;
+  if (!/^[a-z-]+$/i.test(word) || LIKELY_FILES.includes(word)) return;
+  const [expected] =
+    Object.entries(EXPECTED_COMMANDS).find(([, words]) => words.includes(word)) ?? [];
+  const similar = nearest(
+    word,
+    self.commands.flatMap((each) => [each.name(), ...each.aliases()]),
+  );
+  const meant = expected ?? (similar && `backup ${similar}`);
+  if (meant === null) return;
+  throw new UsageError(
+    `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
+  );
+}
 
 const inspect = (): Command =>
   new Command('inspect')

@@ -50,16 +50,18 @@ export const listCommand = (): Command =>
   createSourceCommand(
     'list',
     'List the backups in the store, newest first, with the recovery key that opens each backup.',
-  ).action((flags: SourceFlags) =>
-    withCatalog(flags, async (catalog) =>
-      printList(
-        flags,
-        await catalog.describe(catalog.refs),
-        formatBackups,
-        'the store has no backups',
+  )
+    .alias('ls')
+    .action((flags: SourceFlags) =>
+      withCatalog(flags, async (catalog) =>
+        printList(
+          flags,
+          await catalog.describe(catalog.refs),
+          formatBackups,
+          'the store has no backups',
+        ),
       ),
-    ),
-  );
+    );
 
 export const verifyCommand = (): Command =>
   addChoiceOptions(

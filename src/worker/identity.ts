@@ -22,6 +22,8 @@ export interface WorkerIdentity {
   readonly keysFile: string | null;
   /** The file that lists the images that it has pulled. Missing if that is not stored. */
   readonly imagesFile?: string;
+  /** The file that says whether it may have left instances running. Missing if that is not stored. */
+  readonly instancesFile?: string;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
   /** The default directory for volumes, or null. Programs of other users must be able to reach it. */
@@ -35,6 +37,7 @@ export interface WorkerIdentity {
 const MAX_COPIES = 1000;
 const FILE = 'worker.json';
 const IMAGES = 'images.json';
+const INSTANCES = 'has-instances';
 const LOGS = 'logs';
 
 /** An identity that is not stored. */
@@ -136,6 +139,7 @@ export class StoredIdentity implements WorkerIdentity {
   nodeId: string;
   readonly keysFile: string;
   readonly imagesFile: string;
+  readonly instancesFile: string;
   readonly logsDir: string;
   readonly volumesDir: string | null;
   readonly #directory: string;
@@ -152,6 +156,7 @@ export class StoredIdentity implements WorkerIdentity {
     this.#directory = directory;
     this.keysFile = join(directory, KEYS_FILE);
     this.imagesFile = join(directory, IMAGES);
+    this.instancesFile = join(directory, INSTANCES);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
     const stored = read(join(directory, FILE));

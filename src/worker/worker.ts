@@ -520,7 +520,7 @@ export class Worker {
     if (source !== null)
       await openVolumes(this.#startup, this.#volumes, source, volumes !== undefined);
     this.#containers?.images.open(this.#identity.imagesFile);
-    await this.#containers?.open();
+    await this.#containers?.open(this.#identity.instancesFile, () => this.#stopping !== null);
     await this.#refreshAddress();
     return true;
   }

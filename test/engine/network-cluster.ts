@@ -14,13 +14,23 @@ export async function startNetworkCluster(
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { local } = cluster;
   const folder = temporary(t);
-  const startWorker = (node: NetworkNode): Promise<void> =>
-    node.startWorker([
-      ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
-      ...['--config', devNull, '--data-dir', join(folder, node.name), '--log-level', 'error'],
-      ...['--slots', '20', '--exec-user', 'nobody'],
-      ...(Array.isArray(workerArgs) ? workerArgs : workerArgs(node)),
-    ]);
+  const startWorker = (node: NetworkNode, onLog?: (line: string) => void): Promise<void> =>
+    node.startWorker(
+      [
+        ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
+        ...[
+          '--config',
+          devNull,
+          '--data-dir',
+          join(folder, node.name),
+          '--log-level',
+          onLog ? 'warn' : 'error',
+        ],
+        ...['--slots', '20', '--exec-user', 'nobody'],
+        ...(Array.isArray(workerArgs) ? workerArgs : workerArgs(node)),
+      ],
+      onLog,
+    );
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start({ hasFirewall: true });
     t.teardown(() => node.kill());

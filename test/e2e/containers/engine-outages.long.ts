@@ -146,6 +146,27 @@ async function checkOutages(t: Test): Promise<void> {
     await untilHealthy();
   });
 
+  await t.test(
+    'a worker that starts before its engine adopts its services',
+    UNLIMITED,
+    async (t) => {
+      const [before, pid] = [await listInstances('db'), await findPid('db')];
+      const startEngine = await stopEngine(t, engine, false);
+      t.equal(await node.stopWorker('SIGTERM'), 0);
+      let isWaiting = false;
+      const started = startWorker(node, (line) => {
+        isWaiting ||= line.includes('waits up to');
+      });
+      await waitFor('the worker to wait', () => isWaiting);
+      await waitFor('its loss', async () => (await client.nodes.get(node.name)).state === 'lost');
+      await startEngine();
+      await started;
+      await untilHealthy();
+      t.match(await listInstances('db'), [{ id: before[0]?.id }]);
+      t.equal(await findPid('db'), pid);
+    },
+  );
+
   if (ENGINE !== 'docker') return;
   await restartEngine(false);
   for (const hangs of [false, true])

@@ -10,7 +10,7 @@ import { Readable } from 'node:stream';
 import { inspect } from 'node:util';
 import type { ContainerRun } from '../../../src/model/model.js';
 import { validateImageName } from '../../../src/protocol/image-name.js';
-import type { Logger } from '../../../src/shared/logger.js';
+import { type Logger, silentLogger } from '../../../src/shared/logger.js';
 import { DockerClient, findDockerSocket } from '../../../src/worker/executors/docker/client.js';
 import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
@@ -256,6 +256,42 @@ t.test('a worker logs once that the container engine does not respond', async (t
   await clock.step();
   await sweepScheduled();
   t.equal(lines.length, 1);
+});
+
+t.test('a worker that has left instances waits a minute for its engine, once', async (t) => {
+  const folder = t.testdir({ 'has-instances': '' });
+  const clock = new ManualClock();
+  /** Returns how long the start has taken. */
+  const start = async (isStopping?: () => boolean): Promise<number> => {
+    const executor = new ContainerExecutor({
+      socket: join(folder, 'none.sock'),
+      policy: ALLOW_ALL,
+      limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
+      imageRetentionMs: 0,
+      hasGpus: () => false,
+      worker: { key: 'k', isStored: true, hostsDir: null, start: '1', nodeId: 'n', cluster: null },
+      isNeeded: () => false,
+      onAdopted: () => t.fail('there is no container'),
+      onChange: () => {},
+      clock,
+      logger: silentLogger,
+    });
+    const beganAt = clock.nowMs();
+    let isOpen = false;
+    void executor.open(join(folder, 'has-instances'), isStopping).then(() => {
+      isOpen = true;
+    });
+    while (!isOpen) {
+      // One timer is that of the next periodic sweep, and the other is that of the wait.
+      await until(() => isOpen || clock.pending > 1, 'the worker waits, or has started');
+      if (!isOpen) await clock.step();
+    }
+    await executor.close(() => false);
+    return clock.nowMs() - beganAt;
+  };
+  t.equal(await start(() => true), 0, 'a stop ends the wait');
+  t.equal(await start(), 60_000);
+  t.equal(await start(), 0, 'an engine that is gone for good delays only one start');
 });
 
 t.test(

@@ -10,7 +10,7 @@ import { isAdoptable } from '../../../model/service.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
+import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import {
   type AttemptResources,
@@ -39,6 +39,7 @@ import {
 import type { AttemptContext } from './context.js';
 import { DEFAULT_STOP_SECONDS } from './create-request.js';
 import { findDigest } from './image.js';
+import { InstanceHint } from './instance-hint.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
@@ -92,6 +93,8 @@ const SWEEP_SOON_MS = 1000;
 const LIST_TIMEOUT_MS = 5000;
 /** Longer, because the cluster gives up what is not adopted before the worker registers. */
 const FIRST_LIST_TIMEOUT_MS = 20_000;
+/** How long a starting worker waits for an engine that is down, and that may have its instances. */
+const ADOPTION_WAIT_MS = 60_000;
 const LAST_SWEEP_MS = 10_000;
 /** An engine that is silent for this long is reported. An ordinary restart is usually faster. */
 const SILENCE_REPORT_MS = 20_000;
@@ -115,6 +118,7 @@ export class ContainerExecutor implements Executor {
   readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
   /** The volumes of instances here, beside which their files may lie. */
   readonly #volumePaths = new Set<string>();
+  #instanceHint = new InstanceHint(undefined);
   #hasAdopted = false;
   /** The cluster of the adopted containers, which may restart before any manager has responded. */
   #adoptedClusterId = '';
@@ -160,9 +164,28 @@ export class ContainerExecutor implements Executor {
     };
   }
 
-  /** Adopts the containers of an earlier process: now, or else as soon as the engine responds. */
-  open(): Promise<void> {
-    return this.#sweep(this.#options.isNeeded);
+  /**
+   * Adopts the containers of an earlier process: now, or else as soon as the engine responds. The
+   * cluster gives up the containers that the worker's first registration does not list. So if the
+   * earlier process may have left instances running, this waits a while for an engine that is down.
+   */
+  async open(instancesFile?: string, isStopping = (): boolean => false): Promise<void> {
+    const { clock, logger, isNeeded } = this.#options;
+    const giveUpAt = clock.nowMs() + ADOPTION_WAIT_MS;
+    this.#instanceHint = new InstanceHint(instancesFile);
+    await this.#sweep(isNeeded);
+    if (this.#hasAdopted || !this.#instanceHint.isSet) return;
+    logger.log(
+      'warn',
+      `the containers of services may still be running, so the worker waits up to ${ADOPTION_WAIT_MS / 1000} s for the container engine before it takes tasks`,
+    );
+    while (!this.#hasAdopted && !isStopping()) {
+      // If the engine has been uninstalled, the next start must not wait again.
+      if (clock.nowMs() >= giveUpAt) return this.#instanceHint.set(false);
+      await sleep(clock, SWEEP_SOON_MS);
+      this.#sweeping = this.#sweeping.then(() => this.#sweep(isNeeded));
+      await this.#sweeping;
+    }
   }
 
   start(
@@ -174,8 +197,8 @@ export class ContainerExecutor implements Executor {
     if (run.type !== 'container')
       return finishedAttempt(failure(`container executor: cannot run a task of type ${run.type}`));
     const { socket, policy, limits, worker, clock, logger } = this.#options;
-    if (!this.#outlivesWorker(assignment))
-      this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
+    if (this.#outlivesWorker(assignment)) this.#instanceHint.set(true);
+    else this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
     const { id: existingId = null, stopMark = null } = this.#recovered.get(epoch) ?? {};
     this.#recovered.delete(epoch);
     const inherited = Object.fromEntries(
@@ -352,6 +375,7 @@ export class ContainerExecutor implements Executor {
         );
     }
     const retained = listed.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH])));
+    if (this.#closed && isAvailable && retained.length === 0) this.#instanceHint.set(false);
     const unwanted = listed.filter((item) => !retained.includes(item));
     const removed = await Promise.allSettled(unwanted.map((each) => this.#remove(each)));
     for (const item of removed)

@@ -3,10 +3,17 @@ import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { dirname, posix, resolve } from 'node:path';
 import { checkAddress } from '../backups/store.js';
-import { DEFAULT_REGION, DEFAULT_RETENTION, type Retention } from '../model/backup.js';
+import {
+  DEFAULT_REGION,
+  DEFAULT_RETENTION,
+  MAX_KEPT,
+  REGION_PATTERN,
+  type Retention,
+} from '../model/backup.js';
 import { parseDurationMs } from '../model/durations.js';
 import type { QuorateError } from '../protocol/errors.js';
 import { didYouMean } from '../protocol/nearest.js';
+import { REQUEST_DURATIONS } from '../protocol/schemas/common.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { isMap, isScalar, isSeq, type YamlEntry, YamlFile } from '../terminal/yaml.js';
 import { DATA_ROOT, ROLES, type Role } from './layout.js';
@@ -112,6 +119,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   };
 }
 
+/** Checks what the cluster will check, because the store is set only after the machines have been changed. */
 function parseBackups(field: Field): BackupsSection {
   field.allowKeys(['to', 'endpoint', 'region', 'every', 'keep']);
   const to = field.require('to', 'a bucket and a prefix, such as s3://my-bucket/production').text();
@@ -125,17 +133,25 @@ function parseBackups(field: Field): BackupsSection {
   const every = field.get('every');
   const everyMs = every && parseDurationMs(every.text());
   if (!(Number(everyMs) > 0)) every?.fail('every must be a duration, such as 15m or 1h');
+  const problem = every && REQUEST_DURATIONS.every.check?.(every.text(), Number);
+  if (problem) every.fail(`every: ${problem.reason}`);
+  const region = field.get('region');
+  if (region !== null && !new RegExp(REGION_PATTERN).test(region.text()))
+    region.fail('region must be the name of a region, such as eu-central-1');
   const keep = field.get('keep');
   keep?.allowKeys(Object.keys(DEFAULT_RETENTION));
   const counts = (keep?.fields() ?? []).map((count) => {
-    if (!/^\d+$/.test(count.text())) count.fail(`${count.name} must be a number of backups`);
-    return [count.name, Number(count.text())];
+    const min = count.name === 'last' ? 1 : 0;
+    const value = /^\d+$/.test(count.text()) ? Number(count.text()) : -1;
+    if (value < min || value > MAX_KEPT)
+      count.fail(`${count.name} must be a number of backups from ${min} to ${MAX_KEPT}`);
+    return [count.name, value];
   });
   return {
     // The cluster stores both without a slash at the end, and they are compared with the cluster's.
     to: to.replace(/\/$/, ''),
     endpoint: endpoint?.replace(/\/+$/, '') ?? null,
-    region: field.get('region')?.text() ?? null,
+    region: region?.text() ?? null,
     everyMs,
     keep: Object.fromEntries(counts),
   };

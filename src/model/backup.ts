@@ -4,6 +4,7 @@ import type { ClusterTime, WallTime } from './time.js';
 /** `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store accepts. */
 export const STORE_URL_PATTERN =
   '^s3://[A-Za-z0-9][A-Za-z0-9._-]{1,62}(/(?!\\.\\.?(/|$))[A-Za-z0-9._=-]+)*/?$';
+export const REGION_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
 export const DEFAULT_REGION = 'us-east-1';
 export const DEFAULT_BACKUP_EVERY_MS = 900_000;
 
@@ -35,6 +36,8 @@ export interface Retention {
 }
 
 export const DEFAULT_RETENTION: Retention = { last: 12, hourly: 48, daily: 30 };
+/** The highest value of each field of a retention. */
+export const MAX_KEPT = 10_000;
 
 /** What a backup was made of. Retention only compares backups that have the same source. */
 export interface BackupSource {

@@ -3,6 +3,7 @@ import type { Command } from 'commander';
 import { readCredentials } from '../../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../../backups/keys.js';
 import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
+import { MAX_KEPT } from '../../model/backup.js';
 import { formatExactDuration } from '../../model/durations.js';
 import type { BackupStoreResponse, BackupStoreView } from '../../protocol/schemas/backups.js';
 import { UsageError } from '../../terminal/exit.js';
@@ -24,8 +25,6 @@ interface SetFlags extends ClusterFlags, StoreFlags {
   readonly updateCredentials?: boolean;
   readonly recoveryKeyFile?: string;
 }
-
-const MAX_KEPT = 10_000;
 
 export const storeCommand = (): Command =>
   createClusterCommand(

@@ -1,4 +1,5 @@
 import { type Static, Type } from 'typebox';
+import { MAX_KEPT, REGION_PATTERN } from '../../model/backup.js';
 import { RecoveryKeyBodySchema } from './access.js';
 import { Closed, Duration, Nullable } from './common.js';
 
@@ -6,11 +7,11 @@ const To = Type.String({ maxLength: 512, description: 's3://BUCKET or s3://BUCKE
 const Endpoint = Nullable(
   Type.String({ maxLength: 512, description: 'The URL of the store. Null for AWS' }),
 );
-const Region = Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$' });
+const Region = Type.String({ pattern: REGION_PATTERN });
 const Printable = Type.String({ pattern: '^[!-~]{1,1024}$', writeOnly: true });
 const Credentials = Closed({ accessKeyId: Printable, secretAccessKey: Printable });
 const Count = (minimum: number, description: string) =>
-  Type.Integer({ minimum, maximum: 10_000, description });
+  Type.Integer({ minimum, maximum: MAX_KEPT, description });
 const RetentionFields = {
   last: Count(1, 'How many of the newest backups are kept. Default: 12'),
   hourly: Count(0, 'For how many hours that have a backup one backup is kept. Default: 48'),

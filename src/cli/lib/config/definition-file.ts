@@ -3,7 +3,6 @@ import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { formatManagers, MANAGERS_VARIABLE, mapAllTexts } from '../../../model/cluster-managers.js';
-import { stringifyJson } from '../../../model/json-numbers.js';
 import { type FieldPath, formatFieldProblem, QuorateError } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
@@ -21,13 +20,15 @@ type Fields = Readonly<Record<string, unknown>>;
 
 /** Fields whose value is a command: a list of words, or one line of plain words. */
 const COMMAND_FIELDS = ['run', 'command', 'entrypoint', 'argv'];
+/** The commands of a volume's backup, which are lists of words. */
+const BACKUP_COMMANDS = ['dump', 'restore', 'ready'];
 /** Maps whose values are texts, even if YAML reads numbers or booleans: `DEBUG: true`. */
 const TEXT_MAPS = ['env', 'labels', 'headers', 'containerLabels', 'sysctls'];
 /** Maps whose keys the user chooses. */
 const DATA_FIELDS = ['input', 'devices'];
 /** The paths, joined by `/`, at which the API calls a `run` its `command`. */
 const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
-const SECTIONS = ['services', 'queues', 'schedules'];
+const SECTIONS = ['services', 'queues', 'schedules', 'volumes'];
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
 const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
 /** Within a word, a variable never adds a word. */
@@ -56,6 +57,12 @@ const omitExtensions = (value: unknown): unknown =>
   isFields(value)
     ? Object.fromEntries(Object.entries(value).filter(([key]) => !key.startsWith('x-')))
     : value;
+
+/** The content cannot be searched as JSON, because it may have values that the client will reject. */
+const mentionsManagers = (value: unknown): boolean =>
+  typeof value === 'string'
+    ? value.includes(MANAGERS_VARIABLE)
+    : typeof value === 'object' && value !== null && Object.values(value).some(mentionsManagers);
 
 const toManagersVariable = (text: string, path: FieldPath): string =>
   takesManagersLater(path)
@@ -110,7 +117,7 @@ export class DefinitionFile {
     this.#template = converted;
     this.content = this.#fillTemplate();
     // An env file may contain the text of the variable, which the leader must not fill in.
-    this.needsManagers ||= stringifyJson(this.content).includes(MANAGERS_VARIABLE);
+    this.needsManagers ||= mentionsManagers(this.content);
   }
 
   /**
@@ -301,6 +308,7 @@ export class DefinitionFile {
     }
     if (['content', 'mode', 'owner'].includes(key) && parent[2] === 'files')
       return this.#toText(field, path);
+    if (parent[0] === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
     if (key === 'user' || key === 'username') return this.#toText(field, path);
     if (key === 'env_file' && parent[0] === 'services') throw this.errorAt(path, 'write envFile');
     if (TEXT_MAPS.includes(key))

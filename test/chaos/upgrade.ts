@@ -142,6 +142,7 @@ export async function quorate(
   { main }: Pick<Build, 'main'>,
   cluster: Stage['cluster'],
   args: readonly string[],
+  variables: NodeJS.ProcessEnv = {},
 ): Promise<CliResult> {
   const env = {
     ...process.env,
@@ -149,6 +150,7 @@ export async function quorate(
     QUORATE_CONFIG: devNull,
     QUORATE_MANAGERS: cluster.addresses.join(','),
     QUORATE_TOKEN: cluster.credentials.token,
+    ...variables,
   };
   try {
     return { code: 0, ...(await promisify(execFile)(process.execPath, [main, ...args], { env })) };

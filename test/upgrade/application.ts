@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { MANAGERS_VARIABLE } from '../../src/model/cluster-managers.js';
 import { IMAGE } from '../support/private-engine.js';
 
 const SERVER = join(import.meta.dirname, 'server.js');
@@ -37,6 +38,8 @@ export const describeApplication = (webVersion: number): object => ({
     },
     db: {
       ...container('db'),
+      // The new cluster version stores this variable differently, which must not replace the container.
+      env: { MANAGERS: MANAGERS_VARIABLE },
       volumes: [{ name: 'data', target: '/data' }],
       healthCheck: { ...healthCheck, port: 5432 },
       update,

@@ -7,7 +7,7 @@ export const listParts: ListParts = () => [
     what: 'A real cluster of the previous release (or of BASE=revision) is upgraded under load, and rolled back.',
     tier: 'nightly',
     command: ['bash', 'test/upgrade/run.sh'],
-    tools: [...DOCKER, 'traefik', 'git'],
+    tools: [...DOCKER, 'traefik', 'pebble', 'minio', 'git'],
     reads: ['pages', 'tests'],
     variables: ['BASE'],
   },

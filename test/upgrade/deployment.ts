@@ -5,6 +5,7 @@ import type { Child } from '../../src/cli/lib/children.js';
 import type { QuorateClient } from '../../src/client/index.js';
 import { quorate } from '../chaos/upgrade.js';
 import { temporary } from '../e2e/cluster.js';
+import { addImage, writeApiCertificate } from '../e2e/https.js';
 import { NetworkNode } from '../engine/network-node.js';
 import type { Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
@@ -32,8 +33,8 @@ export async function startDeployment(t: Test) {
   });
   t.teardown(async () => void (await cluster.close()));
 
-  // w1 shares the package of m1, so it runs without its files while the managers are upgraded.
-  machines['w1'] = getMachine('m1');
+  // w2 shares the package of m2, so it runs without its files while the managers are upgraded.
+  machines['w2'] = getMachine('m2');
   const startWorker = (node: NetworkNode): Promise<void> => {
     const { main, folder } = getMachine(node.name);
     return node.startWorker([
@@ -42,9 +43,11 @@ export async function startDeployment(t: Test) {
       ...['--handlers', join(folder, 'handlers.js'), '--slots', `${SLOTS}`, '--exec-user', 'root'],
     ]);
   };
+  writeApiCertificate(folder);
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start({ hasFirewall: true });
     t.teardown(() => node.kill());
+    await addImage(node.engine.env, folder);
     await startWorker(node);
     return node;
   };
@@ -55,8 +58,9 @@ export async function startDeployment(t: Test) {
     return client;
   };
   /** Runs the command that a machine has installed. Resolves to its stdout, or rejects. */
-  const run = async (machine: string, ...args: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await quorate(getMachine(machine), cluster, args);
+  const run = (machine: string, ...args: string[]): Promise<string> => runWith({}, machine, args);
+  const runWith = async (variables: NodeJS.ProcessEnv, machine: string, args: string[]) => {
+    const { code, stdout, stderr } = await quorate(getMachine(machine), cluster, args, variables);
     if (code !== 0)
       throw new Error(`quorate ${args.join(' ')} exits with ${code}: ${stdout}${stderr}`);
     return stdout;
@@ -72,6 +76,18 @@ export async function startDeployment(t: Test) {
       writeFileSync(join(folder, 'shop.yaml'), JSON.stringify(file));
       return run('m1', 'apply', join(folder, 'shop.yaml'), '--timeout', '3m');
     },
+    /** Applies the file for Traefik that a release ships. This Traefik gets no certificates. */
+    applyTraefik(release: Release): Promise<string> {
+      const file = join(BUILDS[release], 'deploy/traefik/traefik.yaml');
+      // Without QUORATE_MANAGERS, the file uses the addresses that the cluster lists.
+      const variables = {
+        QUORATE_MANAGERS: '',
+        ACME_EMAIL: 'ops@shop.example',
+        ACME_SERVER: 'https://127.0.0.1:1/directory',
+      };
+      const flags = ['--managers', cluster.addresses.join(), '--timeout', '3m'];
+      return runWith(variables, 'm1', ['apply', file, ...flags]);
+    },
     /** Installs a release, and does what `systemctl restart` does. The result may not be ready yet. */
     async restartManager(id: number, release: Release): Promise<Child> {
       getMachine(`m${id}`).install(release);
@@ -79,9 +95,10 @@ export async function startDeployment(t: Test) {
       if (child.alive) t.ok((await cluster.stopOne(child)).clean, `m${id} stops cleanly`);
       return cluster.startManager(id);
     },
-    async restartWorker(node: NetworkNode, release: Release): Promise<void> {
+    async restartWorker(node: NetworkNode, release: Release, whileDown?: () => Promise<void>) {
       getMachine(node.name).install(release);
       t.equal(await node.stopWorker('SIGTERM'), 0, `${node.name} stops cleanly`);
+      await whileDown?.();
       await startWorker(node);
     },
   };

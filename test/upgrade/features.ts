@@ -1,13 +1,16 @@
 /**
- * Checks the table "From 0.6.0 to 0.7.0" of docs/operations/upgrade.md. At each stage of the upgrade,
+ * Checks the table "From 0.7.0 to 0.8.0" of docs/operations/upgrade.md. At each stage of the upgrade,
  * a feature must be available if it has what the table says that it needs, and must not be otherwise.
  */
-import { writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { QuorateClient } from '../../src/client/index.js';
-import { QuorateError } from '../../src/protocol/errors.js';
+import { formatManagers, MANAGERS_VARIABLE } from '../../src/model/cluster-managers.js';
+import type { QuorateError } from '../../src/protocol/errors.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
+import { startStore } from '../backups/stores.js';
 import { waitFor } from '../e2e/cluster.js';
+import { startReceiver } from '../e2e/monitoring/receiver.js';
 import type { Test } from '../exact-tap.js';
 import { type Deployment, SLOTS } from './deployment.js';
 import type { Release } from './machine.js';
@@ -31,146 +34,189 @@ const getOutcome = (call: Promise<unknown>): Promise<string> =>
     (error: QuorateError) => error.code,
   );
 
-const poll = <T>(what: string, look: () => Promise<T | false | undefined>): Promise<T> =>
+/** The outcome of a call that needs a finished upgrade. `unknown` is the answer of old managers. */
+const expectOutcome = ({ managers, isFinished }: Stage, unknown: string): string =>
+  isFinished ? 'accepted' : managers === 'new' ? 'upgradeUnfinished' : unknown;
+
+const poll = <T>(what: string, look: () => Promise<T | false | null | undefined>): Promise<T> =>
   waitFor(what, () => sleep(systemClock, 250).then(look));
 
-const withRoute = (route: { host: string } | { hosts: string[] }, command = 'true') => ({
-  command: [command],
+const withRoute = (route: { host: string; pathPrefix?: string }) => ({
+  command: ['true'],
   replicas: 0,
   ports: ['http'],
   route,
 });
 
-/** Stores a conflict of routes and a halted queue on 0.6.0, for which 0.7.0 has new rules. */
-export async function prepareFeatures({ clients: { old: client }, folder }: Deployment) {
-  // The older service comes later in the alphabet, so that its name cannot make it win.
-  for (const id of ['production', 'copy'])
-    await client.services.upsert(id, withRoute({ host: 'contested.example' }));
-  await client.queues.upsert('halting', { ordered: true, haltOnFailure: true });
-  const task = {
-    queue: 'halting',
-    run: { type: 'exec' as const, argv: ['test', '-e', join(folder, 'repaired')] },
-    unique: { key: 'nightly' },
-    maxAttempts: 1,
-  };
-  await client.submit({ id: 'halt', ...task });
-  await client.waitFor('halt');
-  await client.submit({ id: 'behind-halt', ...task });
-}
+export class Features {
+  readonly #t: Test;
+  readonly #deployment: Deployment;
+  readonly #work: Workload;
+  readonly #client: QuorateClient;
+  #store!: Awaited<ReturnType<typeof startStore>>;
+  #receiver!: Awaited<ReturnType<typeof startReceiver>>;
+  /** The volume that was replaced while w1 was last down, and where its only file was. */
+  #replaced: { readonly name: string; readonly path: string } | null = null;
+  #count = 0;
 
-async function checkRouteConflict(t: Test, client: QuorateClient, stage: Stage): Promise<void> {
-  const findLosers = async (): Promise<string[]> =>
-    (await client.services.list())
+  constructor(t: Test, deployment: Deployment, work: Workload) {
+    this.#t = t;
+    this.#deployment = deployment;
+    this.#work = work;
+    this.#client = deployment.clients.new;
+  }
+
+  /** Starts the other sides, and lets a service take over a site as only 0.7.0 allows. */
+  async prepare(): Promise<void> {
+    this.#store = await startStore(this.#t, 'minio');
+    this.#receiver = await startReceiver(this.#t);
+    const { services } = this.#deployment.clients.old;
+    await services.upsert('first', withRoute({ host: 'taken.example' }));
+    await services.upsert('taker', withRoute({ host: 'taken.example', pathPrefix: '/' }));
+    await services.upsert('live', withRoute({ host: 'live.example' }));
+  }
+
+  async check(stage: Stage): Promise<void> {
+    this.#t.comment(`the features with ${JSON.stringify(stage)}`);
+    await this.#checkStore(stage);
+    await this.#checkChannels(stage);
+    await this.#checkVolumeBackups(stage);
+    await this.#checkSetAside(stage);
+    await this.#checkRootPrefix(stage);
+    await this.#checkManagersVariable(stage);
+    await this.#checkPrefetching(stage);
+  }
+
+  /** Creates a volume on w1. Call the result while w1 is down, to replace the volume on w2. */
+  async prepareReplacement(): Promise<() => Promise<void>> {
+    const { volumes } = this.#deployment.clients.old;
+    const name = `spare-${++this.#count}`;
+    await volumes.create(name, 'w1');
+    const directory = join(this.#volumesDir, name, 'data');
+    await poll(`the volume ${name}`, async () => existsSync(directory));
+    await poll(`${name} to be ready`, async () => (await volumes.get(name)).state === 'ready');
+    writeFileSync(join(directory, name), 'the only copy');
+    return async () => {
+      await volumes.delete(name);
+      await volumes.create(name, 'w2');
+      this.#replaced = { name, path: join(directory, name) };
+    };
+  }
+
+  get #volumesDir(): string {
+    return join(this.#deployment.folder, 'w1/data/volumes/w1');
+  }
+
+  async #checkStore(stage: Stage): Promise<void> {
+    const { address, credentials } = this.#store;
+    const recoveryKey = readFileSync(this.#deployment.cluster.recoveryKeyFile, 'utf8').trim();
+    const outcome = await getOutcome(
+      this.#client.backups.setStore({ ...address, credentials, recoveryKey }),
+    );
+    this.#t.equal(outcome, expectOutcome(stage, 'routeNotFound'), `a store: ${outcome}`);
+    if (!stage.isFinished) return;
+    const { id } = await this.#client.backups.create();
+    const keys = await this.#store.listKeys();
+    this.#t.equal(keys.filter((key) => key.includes(id)).length, 2, 'the store has a backup');
+  }
+
+  async #checkChannels(stage: Stage): Promise<void> {
+    const { channels } = this.#client;
+    const path = `/${++this.#count}`;
+    const channel = { name: 'ops', format: 'slack', url: this.#receiver.url(path) } as const;
+    const outcome = await getOutcome(channels.upsert(channel));
+    this.#t.equal(outcome, expectOutcome(stage, 'routeNotFound'), `a channel: ${outcome}`);
+    if (!stage.isFinished) return;
+    await channels.test('ops');
+    this.#t.ok(this.#receiver.to(path).length > 0, 'the receiver has a message');
+  }
+
+  async #checkVolumeBackups(stage: Stage): Promise<void> {
+    const [t, client] = [this.#t, this.#client];
+    const outcome = await getOutcome(
+      client.apply({
+        name: 'vault',
+        services: {
+          keeper: { command: ['sleep', '1h'], volumes: [{ name: 'files' }], constraints: ON_W1 },
+        },
+        volumes: { files: { backup: { live: true } } },
+      }),
+    );
+    t.equal(outcome, expectOutcome(stage, 'invalidRequest'), `a volume's backup: ${outcome}`);
+    const traefik = await this.#deployment.applyTraefik('new').catch(String);
+    const refusal = stage.managers === 'new' ? /\[upgradeUnfinished\]/ : /\[invalidRequest\]/;
+    t.match(traefik, stage.isFinished ? /^= service traefik\.proxy /m : refusal, "Traefik's file");
+    if (!stage.isFinished) return;
+    const getBackup = async () => (await client.volumes.get('vault.files')).backup;
+    if (stage.worker === 'new') {
+      await poll('the backup of the volume', async () => (await getBackup())?.last);
+      return void t.pass('an upgraded worker backs the volume up');
+    }
+    const taskId = await poll('the task of the backup', async () => (await getBackup())?.taskId);
+    t.match(JSON.stringify(await client.explain(taskId)), /upgrade it to 0\.8\.0/, 'it waits');
+  }
+
+  async #checkSetAside(stage: Stage): Promise<void> {
+    const replaced = this.#replaced;
+    if (replaced === null) return;
+    this.#replaced = null;
+    const { name, path } = replaced;
+    if (stage.managers === 'new' && stage.worker === 'old')
+      return void this.#t.ok(existsSync(path), 'an old worker leaves replaced data where it is');
+    await poll('the replaced data to leave its place', async () => !existsSync(path));
+    const folder = join(this.#volumesDir, '.set-aside');
+    const entry = existsSync(folder) && readdirSync(folder).find((each) => each.includes(name));
+    this.#t.equal(
+      typeof entry === 'string' && existsSync(join(folder, entry, 'data', name)),
+      stage.managers === 'new',
+      'upgraded managers and an upgraded worker set replaced data aside',
+    );
+    const isListed = async () =>
+      (await this.#client.volumes.listSetAside()).some((each) => each.name === name);
+    if (stage.isFinished) await poll('the data to be listed', isListed);
+    else this.#t.equal(await isListed(), false, 'the data is not listed yet');
+  }
+
+  async #checkRootPrefix({ isFinished }: Stage): Promise<void> {
+    const { services } = this.#client;
+    const id = `late-${++this.#count}`;
+    await services.upsert(id, withRoute({ host: 'live.example', pathPrefix: '/' }));
+    const losers = (await services.list())
       .filter(({ warnings }) => warnings?.some(({ code }) => code === 'routeConflict'))
-      .map(({ id }) => id);
-  const expected = stage.managers === 'new' ? ['copy'] : [];
-  t.same(await findLosers(), expected, 'the older service keeps its route');
-  // Once the upgrade is finished, a change stores the age of the route in the service.
-  const changed = withRoute({ host: 'contested.example' }, crypto.randomUUID());
-  await client.services.upsert('production', changed);
-  t.same(await findLosers(), expected, 'a deploy does not make its route younger');
-}
-
-async function checkNewOptions(t: Test, client: QuorateClient, stage: Stage): Promise<void> {
-  const refusal = stage.managers === 'new' ? 'upgradeUnfinished' : 'invalidRequest';
-  const expected = stage.isFinished ? 'accepted' : refusal;
-  const route = { hosts: ['one.example', 'two.example'] };
-  t.equal(await getOutcome(client.services.upsert('hosts', withRoute(route))), expected, 'hosts');
-  const service = {
-    command: ['sleep', '1h'],
-    files: [{ target: '/key', content: 'secret', mode: '0600' }],
-    constraints: ON_W1,
-    update: { minHealthyTime: '0s' },
-  };
-  t.equal(await getOutcome(client.services.upsert('mode', service)), expected, 'mode');
-  if (!stage.isFinished) return;
-  if (stage.worker === 'new') await client.services.waitFor('mode');
-  else {
-    const { id } = await poll('an instance', async () => {
-      return (await client.services.get('mode')).instances[0];
-    });
-    t.match(JSON.stringify(await client.explain(id)), /upgrade it to 0\.7\.0/, 'it waits');
+      .map((each) => each.id);
+    this.#t.same(losers.sort(), isFinished ? ['first', id] : [], 'the prefix / takes no new site');
+    await services.delete(id);
   }
-  await client.services.delete('mode');
-  await poll('the service to be removed', async () =>
-    (await client.services.list()).every(({ id }) => id !== 'mode'),
-  );
-}
 
-async function checkRetrying(t: Test, client: QuorateClient, stage: Stage): Promise<void> {
-  const listRetrying = async () => client.listTasks({ state: 'retrying', queue: 'postponed' });
-  const expected = stage.managers === 'new' ? 'accepted' : 'invalidRequest';
-  t.equal(await getOutcome(listRetrying()), expected, 'the filter retrying');
-  const groups = await getOutcome(client.queues.getGroups('halting'));
-  t.equal(groups === 'accepted', stage.managers === 'new', `the waiting groups: ${groups}`);
-  if (stage.managers === 'old') return;
-  const { id } = await client.submit('postponed', null, { constraints: ON_W1 });
-  await poll('the step to be postponed', async () => {
-    const { state, attempts } = await client.getTask(id);
-    return state === 'pending' && attempts.length > 0;
-  });
-  const isRetrying = (await listRetrying()).some((task) => task.id === id);
-  t.equal(isRetrying, !stage.isFinished, 'a postponed step counts as retrying until the finish');
-  await client.retry(id);
-  await client.waitFor(id);
-}
-
-async function checkOutputTimes(t: Test, client: QuorateClient, stage: Stage): Promise<void> {
-  const run = { type: 'exec' as const, argv: ['echo', 'hello'] };
-  const { id } = await client.submit({ id: crypto.randomUUID(), run, constraints: ON_W1 });
-  const { result } = await client.waitFor(id);
-  const isStored = stage.isFinished && stage.worker === 'new';
-  t.equal(result?.outputTimes !== undefined, isStored, 'the times in a result');
-
-  const endless = { type: 'exec' as const, argv: ['sh', '-c', 'echo hello; exec sleep 1h'] };
-  const running = await client.submit({ id: `${id}-endless`, run: endless, constraints: ON_W1 });
-  for await (const { bytes, time } of client.logs(running.id, { follow: true, timestamps: true })) {
-    if (bytes.length === 0) continue;
-    const hasTimes = stage.managers === 'new' && stage.worker === 'new';
-    t.equal(typeof time === 'number', hasTimes, 'the times in the log of a running task');
-    break;
+  async #checkManagersVariable({ isFinished }: Stage): Promise<void> {
+    const client = this.#client;
+    const run = { type: 'exec' as const, argv: ['echo', MANAGERS_VARIABLE] };
+    await client.schedules.upsert('managers', { every: '1d', task: { run, constraints: ON_W1 } });
+    const { taskId: id } = await client.schedules.run('managers');
+    const { result } = await client.waitFor(id);
+    const expected = isFinished ? formatManagers(await client.managers.list()) : MANAGERS_VARIABLE;
+    this.#t.equal(result?.output, `${expected}\n`, 'the leader fills in the managers');
   }
-  await client.cancel(running.id);
-  await client.waitFor(running.id);
-  await client.deleteTask(running.id);
-}
 
-async function checkUsage(t: Test, client: QuorateClient, stage: Stage): Promise<void> {
-  const read = async () => (await client.cluster.getUsage({ serviceId: 'shop.db' })).tasks[0];
-  if (stage.managers === 'old') return void (await t.rejects(read(), QuorateError, 'no usage'));
-  if (stage.worker === 'new')
-    await poll('the usage', async () => (await read())?.memoryMiB != null);
-  else t.match(await read(), { memoryMiB: null }, 'an old worker reports no usage');
-}
-
-async function checkPrefetching(t: Test, work: Workload, stage: Stage): Promise<void> {
-  const isExpected = stage.isFinished && stage.worker === 'new';
-  let most = await work.runBurst(ON_W1);
-  for (let count = 1; isExpected && most <= SLOTS && count < MAX_BURSTS; count++)
-    most = await work.runBurst(ON_W1);
-  t.equal(most > SLOTS, isExpected, `prefetching: up to ${most} tasks on ${SLOTS} slots`);
-}
-
-/** Only a finished upgrade ends the halt, and the failed attempt is then deleted from the records. */
-async function checkHalt(t: Test, { clients, folder }: Deployment, stage: Stage): Promise<void> {
-  const client = clients.new;
-  if ((await getOutcome(client.getTask('halt'))) === 'taskNotFound') return;
-  if (stage.isFinished) writeFileSync(join(folder, 'repaired'), '');
-  const expected = stage.isFinished ? 'accepted' : 'uniqueConflict';
-  t.equal(await getOutcome(client.retry('halt')), expected, 'the retry that ends a halt');
-  if (!stage.isFinished) return;
-  t.match(await client.waitFor('behind-halt'), { state: 'succeeded' });
-  await client.deleteTask('halt');
-}
-
-export async function checkFeatures(t: Test, deployment: Deployment, work: Workload, stage: Stage) {
-  t.comment(`the features with ${JSON.stringify(stage)}`);
-  const client = deployment.clients.new;
-  await checkRouteConflict(t, client, stage);
-  await checkNewOptions(t, client, stage);
-  await checkRetrying(t, client, stage);
-  await checkOutputTimes(t, client, stage);
-  await checkUsage(t, client, stage);
-  await checkPrefetching(t, work, stage);
-  await checkHalt(t, deployment, stage);
+  async #checkPrefetching({ managers }: Stage): Promise<void> {
+    const client = this.#client;
+    const prefetches = async (bursts: number): Promise<boolean> => {
+      for (let count = 0; count < bursts; count++)
+        if ((await this.#work.runBurst(ON_W1)) > SLOTS) return true;
+      return false;
+    };
+    const run = { type: 'exec' as const, argv: ['sleep', '1h'] };
+    const id = `payment-${++this.#count}`;
+    await client.submit({ id, run, maxAttempts: 1, constraints: ON_W1 });
+    await poll(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
+    this.#t.equal(
+      await prefetches(managers === 'old' ? MAX_BURSTS : 2),
+      managers === 'old',
+      'only old managers prefetch beside a job that runs at most once',
+    );
+    await client.cancel(id);
+    await client.waitFor(id);
+    await client.deleteTask(id);
+    if (managers === 'new') this.#t.ok(await prefetches(MAX_BURSTS), 'prefetching resumes');
+  }
 }

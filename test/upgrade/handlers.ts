@@ -61,20 +61,6 @@ export default {
     return context.step('call', failOnce, { backoff: { delay: '1d' } });
   },
 
-  /** Its step is postponed once, which is not a failure. */
-  async postponed(_: unknown, context: HandlerContext) {
-    const { PostponeError } = await import(join(import.meta.dirname, 'quorate/dist/lib/worker.js'));
-    // Without another open wait, the whole task would be postponed instead of the step.
-    const beside = context.sleep('beside', '1d');
-    const call = context.step('call', () => {
-      const marker = join(SHARED, context.taskId);
-      if (existsSync(marker)) return;
-      writeFileSync(marker, '');
-      throw new PostponeError('1d');
-    });
-    await Promise.race([beside, call]);
-  },
-
   /** Sleeps, and then waits for a signal and for children. */
   async order(nap: string, context: HandlerContext) {
     const { step, sleep, waitForSignal, runChildren } = context;

@@ -10,6 +10,10 @@ const role = process.argv[2];
 // Like nginx, it looks the name up only once.
 const database = role === 'web' ? (await lookup('db')).address : null;
 
+// A lost or repeated line of the database's log shows as a wrong number.
+let lines = 0;
+if (role === 'db') setInterval(() => console.log(`${++lines}`), 50);
+
 async function respond(url = ''): Promise<string> {
   if (url === '/healthz' || role === 'site') return 'ok';
   if (role === 'web')

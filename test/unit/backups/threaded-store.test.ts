@@ -40,7 +40,9 @@ slow.test('an abort ends the calls and the downloads of one store only', async (
   const other = await openStore({ ...ADDRESS, endpoint }, CREDENTIALS);
   t.teardown(() => other.close());
 
-  const download: Promise<unknown> = buffer((await aborted.get('half')) as AsyncIterable<Uint8Array>);
+  const download: Promise<unknown> = buffer(
+    (await aborted.get('half')) as AsyncIterable<Uint8Array>,
+  );
   const deletion = aborted.delete('silent');
   const [{ socket }] = await once(server, 'request');
   controller.abort(new Error('no longer the leader'));

@@ -117,7 +117,8 @@ export class Features {
     if (!stage.isFinished) return;
     const { id } = await this.#client.backups.create();
     const keys = await this.#store.listKeys();
-    this.#t.equal(keys.filter((key) => key.includes(id)).length, 2, 'the store has a backup');
+    const has = (suffix: string): boolean => keys.some((key) => key.endsWith(id + suffix));
+    this.#t.ok(has('.age') && has('.json'), 'the store has the data and the manifest of a backup');
   }
 
   async #checkChannels(stage: Stage): Promise<void> {

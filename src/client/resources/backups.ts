@@ -57,7 +57,10 @@ export class BackupsApi {
     const { toPublicKey } = await import('../../backups/keys.js');
     const body = {
       ...settings,
-      ...(recoveryKey !== undefined && { recoveryPublicKey: toPublicKey(recoveryKey.trim()) }),
+      // A caller without types may pass null, or the Buffer that readFileSync returns.
+      ...(recoveryKey !== undefined && {
+        recoveryPublicKey: toPublicKey(String(recoveryKey).trim()),
+      }),
     };
     return this.#caller.request('setBackupStore', { body }, this.#caller.limitsFor(STORE_WAIT));
   }

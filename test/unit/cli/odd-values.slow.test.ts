@@ -84,6 +84,15 @@ t.test('the file of apply', async (t) => {
   }
 });
 
+t.test('a recovery key that is no text', async (t) => {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+  for (const recoveryKey of [null, 1, {}, Buffer.from('a')] as never[])
+    await t.rejects(cluster.client.backups.setStore({ to: 's3://bucket', recoveryKey }), {
+      code: 'recoveryKeyWrong',
+    });
+});
+
 t.test('the store in cluster.yaml', async (t) => {
   const known = await listKnownSettings();
   const parse = (section: string) =>

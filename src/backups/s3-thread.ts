@@ -3,6 +3,7 @@
 import { type MessagePort, parentPort } from 'node:worker_threads';
 import { must } from '../model/invariant.js';
 import { QuorateError } from '../protocol/errors.js';
+import { systemClock, type Timer } from '../shared/clock.js';
 import type { ObjectStore } from './object-store.js';
 import { S3Store } from './s3.js';
 import type { StoreCall, StoreRequest, StoreResponse } from './threaded-store.js';
@@ -13,6 +14,9 @@ interface OpenStore {
   /** The listings and downloads that are being read, by the id of the request that began them. */
   readonly streams: Map<number, AsyncIterator<unknown>>;
 }
+
+/** The backup of a volume opens a store for each of its parts, and should find the thread running. */
+const IDLE_MS = 60_000;
 
 const stores = new Map<number, OpenStore>();
 
@@ -58,6 +62,8 @@ async function take(stream: AsyncIterator<unknown>, count: number): Promise<unkn
 }
 
 const port = parentPort as MessagePort;
+/** The timer is in this thread, because a timer in the caller's thread would keep the process alive. */
+let idleTimer: Timer | null = null;
 port.on('message', ({ id, storeId, call }: StoreRequest) => {
   const respond = (response: StoreResponse): void => port.postMessage(response);
   handle(id, storeId, call).then(
@@ -67,4 +73,6 @@ port.on('message', ({ id, storeId, call }: StoreRequest) => {
       respond({ id, error: { code, message: error.message } });
     },
   );
+  idleTimer?.cancel();
+  if (stores.size === 0) idleTimer = systemClock.after(IDLE_MS, () => port.postMessage('idle'));
 });

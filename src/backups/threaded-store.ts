@@ -42,8 +42,6 @@ export interface StoreResponse {
   readonly error?: { readonly code: ErrorCode | null; readonly message: string };
 }
 
-/** The backup of a volume opens a store for each of its parts, and should find the thread running. */
-const IDLE_MS = 60_000;
 /** One page of a listing, and about 1 MiB of a download. */
 const OBJECTS_PER_READ = 1000;
 const CHUNKS_PER_READ = 16;
@@ -59,18 +57,20 @@ class StoreThread {
   readonly #waiting = new Map<number, (response: StoreResponse) => void>();
   readonly #storeIds = new Set<number>();
   #lastId = 0;
-  #idleTimer: NodeJS.Timeout | undefined;
   #failure: StoreResponse['error'];
 
   constructor() {
-    this.#thread.on('message', (response: StoreResponse) => this.#settle(response));
+    this.#thread.on('message', (message: StoreResponse | 'idle') => {
+      if (message !== 'idle') this.#settle(message);
+      // A store may have been opened while the message was on its way.
+      else if (this.#storeIds.size === 0) this.#end('no store was open');
+    });
     this.#thread.on('error', ({ message }: Error) => this.#end(message));
     this.#thread.on('exit', (code) => this.#end(`exit code ${code}`));
   }
 
   /** Returns the id for a new store. The thread keeps running until `release` is called with that id. */
   acquire(): number {
-    clearTimeout(this.#idleTimer);
     this.#storeIds.add(++this.#lastId);
     return this.#lastId;
   }
@@ -78,8 +78,6 @@ class StoreThread {
   release(storeId: number): void {
     if (!this.#storeIds.delete(storeId)) return;
     this.request(storeId, { type: 'close' }).catch(() => {});
-    if (this.#storeIds.size === 0)
-      this.#idleTimer = setTimeout(() => this.#end('no store was open'), IDLE_MS).unref();
   }
 
   async request(storeId: number, call: StoreCall): Promise<unknown> {

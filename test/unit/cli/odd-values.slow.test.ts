@@ -22,7 +22,7 @@ const VALUES = [
 ];
 
 const service = (fields: string): string =>
-  `services: { s: { run: [a, "\${cluster.managers}"], volumes: [{ name: v }], ${fields} } }`;
+  `services: { s: { run: [a], volumes: [{ name: v }], ${fields} } }`;
 const backup = (fields: string): string => `${service('')}\nvolumes: { v: { backup: ${fields} } }`;
 /** `@` stands for the value. */
 const FILES = [

@@ -335,7 +335,9 @@ async function finish(
         keys: readRecoveryKeys(context.recoveryKeyFiles),
         keyFiles: context.recoveryKeyFiles,
       });
-      errors.push(...(await volumes.restore()).map(formatError));
+      // The record of a restore that ended with an error can stay for weeks. By then a missing volume
+      // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
+      if (context.restore !== null) errors.push(...(await volumes.restore()).map(formatError));
       await finishRestore(context, cluster, restored, volumes, errors.length === 0);
       return failIfAny(errors);
     }
@@ -356,7 +358,10 @@ async function finishRestore(
   volumes: LostVolumes,
   isComplete: boolean,
 ): Promise<void> {
-  const outcome = await readOutcome(api, cluster, record, await volumes.describeBlocked());
+  const outcome = await readOutcome(api, cluster, record, [
+    ...(await volumes.describeBlocked()),
+    ...(await volumes.describeUnknown()),
+  ]);
   if (outcome.isPaused) for (const line of describeRestore(record, outcome)) print(line);
   // This comes last, so that --restore is accepted until a run has done everything, or until the
   // user has resumed the cluster without the machines that are missing.

@@ -8,7 +8,7 @@ import { API_PORT } from '../layout.js';
 
 export interface Outcome {
   readonly cluster: Pick<LedCluster, 'nodes'>;
-  /** What the user can do about each volume that is not ready. */
+  /** What the user can do about each volume that is not ready, or that only the store knows. */
   readonly blockedVolumes: readonly string[];
   readonly pendingTasks: number;
   readonly isPaused: boolean;

@@ -51,7 +51,7 @@ export class LostVolumes {
   /** Returns the errors of the restores that have failed. A later run tries those again. */
   async restore(): Promise<unknown[]> {
     await this.#waitForOmittedNodes();
-    const errors: unknown[] = [];
+    const errors: unknown[] = await this.#checkLostNodes();
     for (;;) {
       const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
       // A dump also fills the other volumes of its service, so the volumes with backups come first.
@@ -71,6 +71,8 @@ export class LostVolumes {
         // No later run can find a backup that was never made, so that is left to `describeBlocked`.
         if (error.code === 'backupNotFound')
           print(`The store has no backup of the volume ${name}.`);
+        else if (error.code === 'storeNotSet')
+          print(`The volume ${name} cannot be restored, because the cluster has no store.`);
         else
           errors.push(
             new QuorateError(error.code, `the volume ${name} was not restored: ${error.message}`),
@@ -96,6 +98,41 @@ export class LostVolumes {
       );
     }
     return lines;
+  }
+
+  /**
+   * A volume may have been created after the cluster's backup. The restored cluster does not know
+   * such a volume, so the next `quorate apply` would give its service an empty volume.
+   */
+  async describeUnknown(): Promise<string[]> {
+    const { clusterId, createdAt } = this.#record;
+    // The first page has the newest backups. If the store fails, an earlier error has said so.
+    const page = await this.#api.call('listBackups').catch(() => null);
+    const unknown = new Set<string>();
+    for (const { source, createdAt: backedUpAt } of page?.backups ?? [])
+      if (source.volume !== null && source.clusterId === clusterId && backedUpAt > createdAt)
+        unknown.add(source.volume.name);
+    for (const { name } of await this.#list()) unknown.delete(name);
+    return Array.from(
+      unknown,
+      (name) =>
+        `The store has a backup of the volume ${name}, which was created after the backup of the cluster. Before you let the cluster create volumes again, apply the file of that volume with --detach. If the volume's machine is gone for good, then run ${this.#formatCommand(name, 'NODE')}`,
+    );
+  }
+
+  /** A mistyped name must fail the run, so that the corrected command is still accepted. */
+  async #checkLostNodes(): Promise<QuorateError[]> {
+    const homes = new Set((await this.#list()).map(({ nodeId }) => nodeId));
+    const errors: QuorateError[] = [];
+    for (const id of this.#options.lostNodes.filter((each) => !homes.has(each)))
+      try {
+        await this.#api.call('getNode', { params: { id } });
+      } catch (error) {
+        if (!(error instanceof QuorateError) || error.code !== 'nodeNotFound') throw error;
+        const message = `--lost ${id}: the restored cluster has no such node. Look up the name with quorate nodes, and run this command again`;
+        errors.push(new QuorateError('nodeNotFound', message));
+      }
+    return errors;
   }
 
   async #list(): Promise<readonly VolumeView[]> {

@@ -5,12 +5,15 @@ import type { BackupStore } from '../../model/backup.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 /** Throws a QuorateError with the code storeNotSet if the cluster has no store. */
-export function requireStore({ access: { backupStore } }: ClusterState): BackupStore {
-  if (backupStore !== undefined) return backupStore;
-  throw new QuorateError(
+export const storeNotSet = (): QuorateError =>
+  new QuorateError(
     'storeNotSet',
     'this cluster has no store for backups. Set a store with quorate backup store set s3://BUCKET/PREFIX',
   );
+
+export function requireStore({ access: { backupStore } }: ClusterState): BackupStore {
+  if (backupStore === undefined) throw storeNotSet();
+  return backupStore;
 }
 
 /** Opens the cluster's store. If the store is read-only for this cluster, every change will be rejected. */

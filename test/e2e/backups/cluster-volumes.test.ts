@@ -87,5 +87,12 @@ t.test(
     await waitForStates('ready,unavailable,ready');
     t.ok(existsSync(at('w2', 'saved', 'data', 'file')));
     t.match(await renamed.describeBlocked(), [/quorate volumes restore plain --node w2$/]);
+
+    await client.backups.removeStore();
+    for (const name of ['cache', 'saved']) rmSync(at('w2', name), { recursive: true });
+    await waitForStates('missing,unavailable,missing');
+    t.same(await renamed.describeUnknown(), []);
+    t.same(await open('w2', ['w2'], [key]).restore(), [], 'no later run could do more');
+    await waitForStates('ready,unavailable,missing');
   },
 );

@@ -12,6 +12,8 @@ interface Situation {
   readonly isDrill?: boolean;
   readonly lostNodes?: readonly string[];
   readonly fullNodes?: readonly string[];
+  /** The backups of volumes in the store. The cluster's own backup was made at 100. */
+  readonly stored?: readonly (readonly [name: string, createdAt: number, clusterId: string])[];
 }
 
 /** Restores a cluster whose managers were a1 to a3, and returns where each restore was begun. */
@@ -39,16 +41,37 @@ async function restore(situation: Situation) {
       begun.push(`${params.id} on ${body.nodeId}`);
       return { taskId: 'restore' };
     },
+    listBackups: () => ({
+      backups: (situation.stored ?? []).map(([name, createdAt, clusterId]) => ({
+        createdAt,
+        source: { clusterId, volume: { name } },
+      })),
+    }),
+    getNode({ params: { id } }) {
+      if (id !== 'w2') throw new QuorateError('nodeNotFound', `there is no node ${id}`);
+      return {};
+    },
     getTask: () => ({ state: 'succeeded' }),
   };
   const call = async (route: string, input: Input) => routes[route]?.(input);
   const reinstalled = ['a1', 'b1', 'b2'];
   const managers = ['a1', 'a2', 'a3'].map((name) => ({ name }));
-  const record = { reinstalled, managers, isDrill } as unknown as RestoreRecord;
+  const record = {
+    reinstalled,
+    managers,
+    isDrill,
+    clusterId: 'ours',
+    createdAt: 100,
+  } as unknown as RestoreRecord;
   const machines = reinstalled.map((name) => ({ name, role: 'agent' }) as Machine);
   const options = { machines, lostNodes, keys: [], keyFiles: ['key'] };
   const volumes = new LostVolumes({ call } as never, record, options);
-  return { errors: await volumes.restore(), begun, blocked: await volumes.describeBlocked() };
+  return {
+    errors: await volumes.restore(),
+    begun,
+    blocked: await volumes.describeBlocked(),
+    unknown: await volumes.describeUnknown(),
+  };
 }
 
 t.test('a backup never takes the place of a copy that has survived on another node', async (t) => {
@@ -90,3 +113,26 @@ t.test(
     t.match(await restore({ nodes: ['w1'], lostNodes: ['w1'] }), { begun: ['of-w1 on b1'] });
   },
 );
+
+t.test('a mistyped name after --lost fails the run', async (t) => {
+  t.match(await restore({ nodes: ['w1'], lostNodes: ['w11'] }), {
+    errors: [{ code: 'nodeNotFound', message: /^--lost w11: / }],
+    begun: [],
+  });
+  const { errors } = await restore({ nodes: ['w1'], lostNodes: ['w1', 'w2'] });
+  t.same(errors, [], 'a lost worker need not have volumes');
+});
+
+t.test("a volume that is newer than the cluster's backup is named", async (t) => {
+  const { unknown } = await restore({
+    stored: [
+      ['new', 300, 'ours'],
+      ['new', 200, 'ours'],
+      ['of-a1', 200, 'ours'],
+      ['foreign', 200, 'theirs'],
+      ['deleted', 50, 'ours'],
+    ],
+  });
+  t.equal(unknown.length, 1);
+  t.match(unknown[0], /volume new, .* quorate volumes restore new --node NODE/);
+});

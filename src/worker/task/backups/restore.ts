@@ -119,7 +119,14 @@ async function check(
   const user = context.volumes.execUser;
   if (!isForPrograms || user === null || (user.uid === uid && user.gid === gid)) return;
   const args = ['-hR', `--from=${uid}`, `${user.uid}:${user.gid}`, path];
-  await promisify(execFile)('chown', args, { signal: context.signal });
+  try {
+    await promisify(execFile)('chown', args, { signal: context.signal });
+  } catch (error) {
+    context.signal.throwIfAborted();
+    // The messages of chown name files, and the names of files are data too.
+    context.privateOutput.write('stderr', Buffer.from(`${error}\n`));
+    throw new Error(`chown could not give the files of ${name} to the user who runs programs`);
+  }
 }
 
 async function stopUsers(context: VolumeTaskContext): Promise<readonly Loader[]> {

@@ -39,7 +39,7 @@ import { hasRule, RULES } from '../../../../model/versions.js';
 import { VOLUME_CONTENTS } from '../../../../model/volume-backup.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import { listOrigins, requireStore } from '../../../backup/cluster-store.js';
+import { listOrigins, requireStore, storeNotSet } from '../../../backup/cluster-store.js';
 import { toggleSeal } from '../../../backup/file-keys.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
@@ -68,8 +68,15 @@ export function volumeBackupHandlers(options: HandlersOptions) {
     if (!inScope(caller?.queues, name)) throw volumeNotFound(name);
     await replica.read();
     // A store needs the same cluster version as the commands for volumes do.
-    requireStore(replica.state);
+    if (!startsEmpty(name)) requireStore(replica.state);
   };
+
+  const startsEmpty = (name: string): boolean =>
+    replica.state.volumes.backups.get(name)?.policy === false;
+
+  /** A cluster without a store can still replace a lost volume that needs no backups. */
+  const withStoreIfSet = <Result>(work: (store: ObjectStore | null) => Promise<Result>) =>
+    replica.state.access.backupStore === undefined ? work(null) : withStore(options, work);
 
   return implement({
     listVolumeBackups: async ({ params: { id } }, { caller }) => {
@@ -94,7 +101,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
     planVolumeRestore: async ({ params: { id }, query }, { caller = null }) => {
       await begin(id, caller);
       const chosen = new Map(query.backup === undefined ? [] : [[id, query.backup]]);
-      return withStore(options, async (store) => {
+      return withStoreIfSet(async (store) => {
         const { parts, ...plan } = await planRestore(
           replica,
           store,
@@ -109,7 +116,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
           hasOtherCopy: describeCopies(replica.state, name).length > 0,
           isDump: source?.content === 'dump.gz',
           backup: source?.backup ?? null,
-          header: source && (await readHeader(store, source.backup)).toString('base64'),
+          header: source && store && (await readHeader(store, source.backup)).toString('base64'),
         }));
         return { ...plan, volumes: await Promise.all(volumes) };
       });
@@ -131,7 +138,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
             backupId === null ? [] : [[name, backupId] as const],
           ),
         );
-        const plan = await withStore(options, (store) =>
+        const plan = await withStoreIfSet((store) =>
           planRestore(replica, store, id, body.nodeId, chosen, caller),
         );
         const parts = plan.parts.map(({ name, source }) => {
@@ -176,13 +183,13 @@ async function listOwnBackups(
 /** Makes every check that needs no download. `chosen` has the ids of backups by volume. */
 async function planRestore(
   replica: Replica,
-  store: ObjectStore,
+  store: ObjectStore | null,
   name: string,
   givenNodeId: string | undefined,
   chosen: ReadonlyMap<string, string>,
   caller: Caller | null,
 ) {
-  const refs = await listOwnBackups(replica, store);
+  const refs = store === null ? [] : await listOwnBackups(replica, store);
   const { state } = replica;
   const node = chooseNode(replica, name, givenNodeId);
   const names = listRestoredTogether(state, name, node.id);
@@ -207,7 +214,7 @@ async function planRestore(
         const [older] = own;
         if (older !== undefined)
           warnings.push(
-            `the store still has a backup of ${each} from ${new Date(older.createdAt).toISOString()}. To get that data instead of an empty volume, run quorate volumes restore ${each} --node ${node.id} --backup ${older.id}`,
+            `the store still has a backup of ${each} from ${new Date(older.createdAt).toISOString()}. To get that data instead of an empty volume, run quorate volumes restore ${each} --node ${node.id} --backup ${older.id}. If that backup is a dump, first declare the volume's dump and restore commands again`,
           );
         return { name: each, replaces, source: null };
       }
@@ -215,6 +222,7 @@ async function planRestore(
         throw cannotRestore(
           `volume ${each} must be restored together with ${name}, but has no backup. If it may start empty, declare backup: false for it`,
         );
+      if (store === null) throw storeNotSet();
       const id = chosen.get(each);
       const clusterId = id === undefined ? own[0]?.source.clusterId : undefined;
       const source = await readSource(

@@ -43,6 +43,11 @@ const AGE_THREAD = 'backups/age-thread.js';
 const S3_THREAD = 'backups/s3-thread.js';
 /** Each thread of a worker is a JSON string, which an application's bundler takes along. */
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
+/**
+ * A manager may first need a thread for backups long after an upgrade has replaced its package. So
+ * each of these strings is a chunk, which is named after its release, and which `keepChunks` keeps.
+ */
+const toChunkFile = (path: string): string => `${basename(path, '.js')}.${version}.cjs`;
 
 const TABLE = 'dist/src/cli/lib/table.js';
 const ABSENT = 'throw new Error("not part of this build");';
@@ -66,9 +71,9 @@ const REPLACED: Record<string, string> = {
   'dist/src/backups/assets.js': `
     import { Worker } from 'node:worker_threads';
     export const startAgeThread = (options) =>
-      new Worker(require('./${toAssetFile(AGE_THREAD)}'), { ...options, eval: true });
+      new Worker(require('./${toChunkFile(AGE_THREAD)}'), { ...options, eval: true });
     export const startS3Thread = (options) =>
-      new Worker(require('./${toAssetFile(S3_THREAD)}'), { ...options, eval: true });`,
+      new Worker(require('./${toChunkFile(S3_THREAD)}'), { ...options, eval: true });`,
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
     const assets = {${THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
@@ -106,7 +111,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const { output } = await build({
     platform: 'node',
     tsconfig: false,
-    external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/],
+    external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/, /(age|s3)-thread\.\d.*\.cjs$/],
     makeAbsoluteExternalsRelative: false,
     plugins: [forBundlers],
     checks: { pluginTimings: false },
@@ -129,6 +134,16 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const chunks = output.filter((file) => file.type === 'chunk');
   bundledFiles.push(...chunks.flatMap(({ moduleIds }) => moduleIds.map((id) => relative('.', id))));
   return chunks;
+}
+
+/** Returns the whole code of a thread as a JSON string. */
+async function bundleThread(path: string): Promise<string> {
+  const [chunk] = await bundle({
+    input: `dist/src/${path}`,
+    write: false,
+    output: { codeSplitting: false },
+  });
+  return JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${basename(path)}`);
 }
 
 rmSync('dist/.cache', { recursive: true, force: true, maxRetries: 3 });
@@ -154,6 +169,9 @@ writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
 writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
   mode: 0o755,
 });
+for (const path of THREADS) write(toAssetFile(path), await bundleThread(`worker/${path}`));
+for (const path of [AGE_THREAD, S3_THREAD])
+  write(toChunkFile(path), `module.exports = ${await bundleThread(path)};\n`);
 // The loop also visits the chunks that it adds.
 const threadChunks = new Set(['./manager-thread.cjs']);
 for (const id of threadChunks)
@@ -170,17 +188,6 @@ for (const [name, path] of Object.entries(ENTRIES)) {
   );
 }
 
-for (const path of [...THREADS.map((path) => `worker/${path}`), AGE_THREAD, S3_THREAD]) {
-  const [chunk] = await bundle({
-    input: `dist/src/${path}`,
-    write: false,
-    output: { codeSplitting: false },
-  });
-  write(
-    toAssetFile(path),
-    JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${basename(path)}`),
-  );
-}
 for (const path of SCRIPTS) {
   // For the tests, which load the compiled files.
   copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);

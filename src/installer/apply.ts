@@ -338,7 +338,8 @@ async function finish(
       // The record of a restore that ended with an error can stay for weeks. By then a missing volume
       // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
       if (context.restore !== null) errors.push(...(await volumes.restore()).map(formatError));
-      await finishRestore(context, cluster, restored, volumes, errors.length === 0);
+      const isComplete = context.restore !== null && errors.length === 0;
+      await finishRestore(context, cluster, restored, volumes, isComplete);
       return failIfAny(errors);
     }
   }

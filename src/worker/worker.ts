@@ -12,6 +12,7 @@ import { openConnections } from './connection/thread.js';
 import { createContainerExecutor, createExecutors } from './create-executors.js';
 import { createHandlers, getDefaultSlots } from './create-handlers.js';
 import type { ContainerExecutor } from './executors/docker/executor.js';
+import { InstanceHint } from './executors/docker/instance-hint.js';
 import { describeThrown } from './executors/errors.js';
 import type { ExecUser } from './executors/exec/exec-user.js';
 import type { Isolation } from './executors/exec/launcher.js';
@@ -520,7 +521,8 @@ export class Worker {
     if (source !== null)
       await openVolumes(this.#startup, this.#volumes, source, volumes !== undefined);
     this.#containers?.images.open(this.#identity.imagesFile);
-    await this.#containers?.open(this.#identity.instancesFile, () => this.#stopping !== null);
+    const hint = new InstanceHint(this.#identity.instancesFile, this.#identity.bootId);
+    await this.#containers?.open(hint, () => this.#stopping !== null);
     await this.#refreshAddress();
     return true;
   }

@@ -1,5 +1,8 @@
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { THREAD_CHUNKS_FILE } from '../../src/agent/keep-chunks.js';
 import * as compiled from '../../src/index.js';
+import { packageVersion } from '../../src/shared/package.js';
 import t from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 
@@ -23,3 +26,9 @@ t.test(
     }
   },
 );
+
+t.test("a manager's threads for backups are kept in memory, and carry their release", async (t) => {
+  const kept = JSON.parse(readFileSync(join(packageRoot(), 'dist/lib', THREAD_CHUNKS_FILE), 'utf8'));
+  for (const name of ['age', 's3'])
+    t.ok(kept.includes(`./${name}-thread.${packageVersion()}.cjs`), name);
+});

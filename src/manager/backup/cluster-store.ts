@@ -4,13 +4,13 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { BackupStore } from '../../model/backup.js';
 import { QuorateError } from '../../protocol/errors.js';
 
-/** Throws a QuorateError with the code storeNotSet if the cluster has no store. */
 export const storeNotSet = (): QuorateError =>
   new QuorateError(
     'storeNotSet',
     'this cluster has no store for backups. Set a store with quorate backup store set s3://BUCKET/PREFIX',
   );
 
+/** Throws a QuorateError with the code storeNotSet if the cluster has no store. */
 export function requireStore({ access: { backupStore } }: ClusterState): BackupStore {
   if (backupStore === undefined) throw storeNotSet();
   return backupStore;

@@ -15,6 +15,7 @@ import { DockerClient, findDockerSocket } from '../../../src/worker/executors/do
 import { ContainerOutput } from '../../../src/worker/executors/docker/container-output.js';
 import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
 import { findDigest } from '../../../src/worker/executors/docker/image.js';
+import { InstanceHint } from '../../../src/worker/executors/docker/instance-hint.js';
 import { readFrames } from '../../../src/worker/executors/docker/log-frames.js';
 import {
   ALLOW_ALL,
@@ -259,10 +260,10 @@ t.test('a worker logs once that the container engine does not respond', async (t
 });
 
 t.test('a worker that has left instances waits a minute for its engine, once', async (t) => {
-  const folder = t.testdir({ 'has-instances': '' });
+  const folder = t.testdir({ 'has-instances': 'boot-1' });
   const clock = new ManualClock();
   /** Returns how long the start has taken. */
-  const start = async (isStopping?: () => boolean): Promise<number> => {
+  const start = async (bootId?: string, isStopping?: () => boolean): Promise<number> => {
     const executor = new ContainerExecutor({
       socket: join(folder, 'none.sock'),
       policy: ALLOW_ALL,
@@ -278,9 +279,11 @@ t.test('a worker that has left instances waits a minute for its engine, once', a
     });
     const beganAt = clock.nowMs();
     let isOpen = false;
-    void executor.open(join(folder, 'has-instances'), isStopping).then(() => {
-      isOpen = true;
-    });
+    void executor
+      .open(new InstanceHint(join(folder, 'has-instances'), bootId), isStopping)
+      .then(() => {
+        isOpen = true;
+      });
     while (!isOpen) {
       // One timer is that of the next periodic sweep, and the other is that of the wait.
       await until(() => isOpen || clock.pending > 1, 'the worker waits, or has started');
@@ -289,9 +292,11 @@ t.test('a worker that has left instances waits a minute for its engine, once', a
     await executor.close(() => false);
     return clock.nowMs() - beganAt;
   };
-  t.equal(await start(() => true), 0, 'a stop ends the wait');
-  t.equal(await start(), 60_000);
-  t.equal(await start(), 0, 'an engine that is gone for good delays only one start');
+  t.equal(await start('boot-2'), 0, 'no container has survived a reboot');
+  t.equal(await start(), 0, 'a system without a boot id may have rebooted');
+  t.equal(await start('boot-1', () => true), 0, 'a stop ends the wait');
+  t.equal(await start('boot-1'), 60_000);
+  t.equal(await start('boot-1'), 0, 'an engine that is gone for good delays only one start');
 });
 
 t.test(

@@ -118,7 +118,7 @@ export class ContainerExecutor implements Executor {
   readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
   /** The volumes of instances here, beside which their files may lie. */
   readonly #volumePaths = new Set<string>();
-  #instanceHint = new InstanceHint(undefined);
+  #instanceHint = new InstanceHint();
   #hasAdopted = false;
   /** The cluster of the adopted containers, which may restart before any manager has responded. */
   #adoptedClusterId = '';
@@ -169,10 +169,10 @@ export class ContainerExecutor implements Executor {
    * cluster gives up the containers that the worker's first registration does not list. So if the
    * earlier process may have left instances running, this waits a while for an engine that is down.
    */
-  async open(instancesFile?: string, isStopping = (): boolean => false): Promise<void> {
+  async open(hint = new InstanceHint(), isStopping = (): boolean => false): Promise<void> {
     const { clock, logger, isNeeded } = this.#options;
     const giveUpAt = clock.nowMs() + ADOPTION_WAIT_MS;
-    this.#instanceHint = new InstanceHint(instancesFile);
+    this.#instanceHint = hint;
     await this.#sweep(isNeeded);
     if (this.#hasAdopted || !this.#instanceHint.isSet) return;
     logger.log(

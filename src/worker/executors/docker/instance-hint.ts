@@ -1,18 +1,26 @@
-import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
 /**
- * An empty file which says that the engine may have instances that the next worker process can
+ * A file which says that the engine may have instances that the next worker process can
  * adopt. The file only decides whether that process waits for an engine that is down. The containers
  * remain the record of what runs, so a wrong or missing file costs no more than a wait or a restart.
+ *
+ * No container survives a reboot, so the file holds the id of the boot in which it was written.
  */
 export class InstanceHint {
   readonly #file: string | undefined;
-  #isSet: boolean;
+  readonly #bootId: string | undefined;
+  #isSet = false;
 
-  /** `file` is undefined for a worker that stores nothing. */
-  constructor(file: string | undefined) {
+  /** The hint is never set for a worker that stores nothing, or that cannot recognize a reboot. */
+  constructor(file?: string, bootId?: string) {
     this.#file = file;
-    this.#isSet = file !== undefined && existsSync(file);
+    this.#bootId = bootId;
+    try {
+      this.#isSet = file !== undefined && readFileSync(file, 'utf8') === bootId;
+    } catch {
+      // Without a readable file, the worker does not wait.
+    }
   }
 
   get isSet(): boolean {
@@ -21,9 +29,9 @@ export class InstanceHint {
 
   /** Never throws. */
   set(isSet: boolean): void {
-    if (this.#file === undefined || isSet === this.#isSet) return;
+    if (this.#file === undefined || this.#bootId === undefined || isSet === this.#isSet) return;
     try {
-      if (isSet) writeFileSync(this.#file, '');
+      if (isSet) writeFileSync(this.#file, this.#bootId);
       else rmSync(this.#file, { force: true });
       this.#isSet = isSet;
     } catch {

@@ -28,7 +28,9 @@ t.test(
 );
 
 t.test("a manager's threads for backups are kept in memory, and carry their release", async (t) => {
-  const kept = JSON.parse(readFileSync(join(packageRoot(), 'dist/lib', THREAD_CHUNKS_FILE), 'utf8'));
+  const kept = JSON.parse(
+    readFileSync(join(packageRoot(), 'dist/lib', THREAD_CHUNKS_FILE), 'utf8'),
+  );
   for (const name of ['age', 's3'])
     t.ok(kept.includes(`./${name}-thread.${packageVersion()}.cjs`), name);
 });

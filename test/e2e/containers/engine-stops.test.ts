@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
-import { findNamespaces } from '../../../src/worker/executors/docker/networks/namespaces.js';
+import { ExitWatch } from '../../../src/worker/executors/docker/process-exit.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { createExecutor } from '../../engine/executor.js';
 import t from '../../exact-tap.js';
@@ -102,10 +102,18 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     const bad = await startJob('bad', `trap 'exit 3' EXIT`);
     const cancelled = await startJob('cancelled', 'true');
     const long = await startJob('long', 'true');
+    const { wait } = ExitWatch.prototype;
+    const watches = new Map<string, ExitWatch>();
+    t.capture(ExitWatch.prototype, 'wait', function (this: ExitWatch, id, signal) {
+      watches.set(id, this);
+      return wait.call(this, id, signal);
+    });
     await engine.end('SIGTERM');
     await waitFor('the silence', () => !executor.available);
-    // The attempts began to look for their processes before this search, which takes just as long.
-    await findNamespaces([good.id]);
+    // A job must not end before its attempt has found its process. The attempts share one search, so
+    // a further wait, for a container that does not exist, ends only after that search.
+    await waitFor('the searches', () => [good, bad, cancelled].every(({ id }) => watches.has(id)));
+    await watches.get(good.id)?.wait('no-such-container', AbortSignal.abort());
     for (const job of [good, bad, cancelled]) job.finish();
     for (const job of [good, bad, cancelled]) await job.untilExitShows();
     good.attempt.stop('timeout', 0);

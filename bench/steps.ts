@@ -45,7 +45,8 @@ const load: StepLoad = {
 
 /** Late steps may write this many times the bytes of early ones, which allows for noise. */
 const MAX_GROWTH = 1.2;
-const MAX_SHARE_OF_BASE = 0.1;
+/** This build may write this many times the bytes of the build in `--base`, which allows for noise. */
+const MAX_SHARE_OF_BASE = 1.1;
 
 async function compareBytes(): Promise<void> {
   const sleepMs = Number(values['sleep-ms']);

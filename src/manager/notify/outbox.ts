@@ -1,7 +1,7 @@
 import { acceptsAlert, type Channel, type Problem } from '../../model/channel.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Courier } from './courier.js';
-import { formatRequest } from './formats.js';
+import { formatRequests } from './formats.js';
 import type { Message } from './message.js';
 import {
   listReports,
@@ -45,7 +45,7 @@ export class Outbox {
     this.#dueSince = reports.length === 0 ? null : (this.#dueSince ?? nowMs);
     if (this.#dueSince === null || !this.courier.isReady) return;
     if (nowMs - this.#dueSince < GATHER_MS || nowMs - this.#sentAt < MIN_INTERVAL_MS) return;
-    const { error } = await this.courier.deliver(formatRequest(channel, toMessage(reports)));
+    const { error } = await this.courier.deliver(formatRequests(channel, toMessage(reports)));
     if (error !== null) return;
     this.problems = markDelivered(this.problems, reports, nowMs);
     this.#sentAt = nowMs;

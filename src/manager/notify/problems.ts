@@ -98,7 +98,7 @@ function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
   const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
   const warnSince = alert.level === 'warn' ? (before.warnSince ?? nowMs) : null;
   const problem = { ...before, alert, badSince, warnSince, quietSince: null };
-  if (before.phase !== 'pending') return withEasedLevel({ ...problem, phase: 'open' }, nowMs);
+  if (before.phase !== 'pending') return { ...problem, phase: 'open' };
   if (before.quietSince !== null) {
     // After five quiet minutes, the earlier appearances count only towards the three in ten minutes.
     const isFresh = nowMs - before.quietSince >= QUIET_MS;
@@ -110,17 +110,6 @@ function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
   const last = problem.appearedAt.at(-1) ?? nowMs;
   if (isFlapping(problem, nowMs)) return { ...problem, phase: 'open', since: first };
   return nowMs - last >= LASTING_MS ? { ...problem, phase: 'open', since: last } : problem;
-}
-
-/**
- * A low disk can keep a node's problem open for months. If that node dies, returns, and dies again a
- * week later, the second death must be announced too. So the first death is forgotten once the
- * problem has been only a warning for five minutes.
- */
-function withEasedLevel(problem: Problem, nowMs: ClusterTime): Problem {
-  const { announced, warnSince } = problem;
-  if (announced?.level !== 'bad' || nowMs - (warnSince ?? nowMs) < QUIET_MS) return problem;
-  return { ...problem, announced: { ...announced, level: 'warn' } };
 }
 
 /**
@@ -150,17 +139,26 @@ function withoutAlert(before: Problem, seen: Observation): Problem | null {
 
 /**
  * What a message says about a problem. `worse`: a warning that was announced has become `bad`.
- * `missed`: the problem has ended before its beginning could be delivered. `unchanged`: only
- * receivers that expect the whole list in each message are told.
+ * `better`: the outage is over, but a warning keeps the problem open. `missed`: the problem has
+ * ended before its beginning could be delivered. `unchanged`: only receivers that expect the whole
+ * list in each message are told.
  */
-export type News = 'new' | 'worse' | 'reminder' | 'ended' | 'missed' | 'unchanged';
+export type News = 'new' | 'worse' | 'better' | 'reminder' | 'ended' | 'missed' | 'unchanged';
 
 export interface Report {
   readonly news: News;
   readonly problem: Problem;
 }
 
-const ORDER: readonly News[] = ['new', 'worse', 'missed', 'ended', 'reminder', 'unchanged'];
+const ORDER: readonly News[] = [
+  'new',
+  'worse',
+  'missed',
+  'ended',
+  'better',
+  'reminder',
+  'unchanged',
+];
 
 /** The contents of the next message, most important first. The list is empty if nothing is due. */
 export function listReports(problems: readonly Problem[], nowMs: ClusterTime): Report[] {
@@ -180,11 +178,15 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
 }
 
 function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
-  const { phase, announced, badSince, quietSince } = problem;
+  const { phase, announced, badSince, warnSince, quietSince } = problem;
   if (phase === 'ended') return announced === null ? 'missed' : 'ended';
   if (announced === null) return 'new';
   if (announced.level === 'warn' && badSince !== null && nowMs - badSince >= LASTING_MS)
     return 'worse';
+  // A low disk can keep a node's problem open for months. If that node dies and returns, the receiver
+  // must hear that the outage is over, and later must hear of the node's next death.
+  const isOnlyWarning = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
+  if (announced.level === 'bad' && isOnlyWarning) return 'better';
   return reminds && quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS
     ? 'reminder'
     : 'unchanged';
@@ -212,5 +214,6 @@ export function markDelivered(
 /** The code and the level under which a receiver knows a problem once it has got this report. */
 export function getAnnounced({ news, problem }: Report): Pick<Alert, 'code' | 'level'> {
   const { code, level } = problem.announced ?? problem.alert;
-  return { code, level: news === 'worse' ? 'bad' : level };
+  if (news === 'worse') return { code, level: 'bad' };
+  return { code, level: news === 'better' ? 'warn' : level };
 }

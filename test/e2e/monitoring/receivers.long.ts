@@ -1,10 +1,11 @@
 /** Our formats beside the real programs: the JSON that Alertmanager sends, and a server of ntfy. */
+import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/children.js';
-import { formatRequest } from '../../../src/manager/notify/formats.js';
+import { formatRequests } from '../../../src/manager/notify/formats.js';
 import type { MessageItem } from '../../../src/manager/notify/message.js';
 import { createHttpSend } from '../../../src/manager/notify/send.js';
 import type { ChannelFormat } from '../../../src/model/channel.js';
@@ -43,12 +44,13 @@ const item = (node: string, fields: Partial<MessageItem> = {}): MessageItem => (
   labels: { node },
   since: SINCE,
   endedAt: null,
+  levelChangedAt: null,
   command: `quorate nodes ${node}`,
   ...fields,
 });
 
-const toRequest = (format: ChannelFormat, cluster: string, items: MessageItem[]) =>
-  formatRequest(
+const toRequests = (format: ChannelFormat, cluster: string, items: MessageItem[]) =>
+  formatRequests(
     { name: 'ops', format, include: [], exclude: [] },
     { clusterId: cluster, cluster, manager: null, isTest: false, items },
   );
@@ -60,7 +62,12 @@ t.test(
     const receiver = await startReceiver(t);
     const folder = temporary(t);
     const config = {
-      route: { receiver: 'ops', group_by: ['cluster'], group_wait: '1s', group_interval: '1s' },
+      route: {
+        receiver: 'ops',
+        group_by: ['cluster', 'severity'],
+        group_wait: '1s',
+        group_interval: '1s',
+      },
       receivers: [{ name: 'ops', webhook_configs: [{ url: receiver.url('/real') }] }],
     };
     writeFileSync(join(folder, 'config.yml'), JSON.stringify(config));
@@ -86,13 +93,20 @@ t.test(
       };
     };
     const ended = { news: 'ended', endedAt: SINCE + 1000 } as const;
+    const low = { code: 'nodeDiskLow', level: 'warn' } as const;
     const steps = [
-      [item('w1'), item('w2')],
-      [item('w1', ended), item('w2', { news: 'unchanged' })],
-      [item('w2', ended)],
+      [item('w1'), item('w2'), item('w3', low)],
+      [
+        item('w1', ended),
+        item('w2', { news: 'unchanged' }),
+        item('w3', { ...low, news: 'unchanged' }),
+      ],
+      [item('w2', ended), item('w3', { ...low, news: 'unchanged' })],
+      [item('w3', { ...low, news: 'worse', level: 'bad', levelChangedAt: SINCE + 2000 })],
     ];
-    for (const [step, items] of steps.entries()) {
-      const ours = toRequest('alertmanager', 'shop', items);
+    const requests = steps.flatMap((items) => toRequests('alertmanager', 'shop', items));
+    t.equal(requests.length, 6);
+    for (const [step, ours] of requests.entries()) {
       const alerts = JSON.parse(ours.body).alerts.map(
         ({ labels, annotations, startsAt, endsAt, status }: Record<string, unknown>) => ({
           labels,
@@ -131,7 +145,8 @@ t.test(
     const address = `127.0.0.1:${await freePort(new Set(), null)}`;
     await serve(t, 'ntfy', ['serve', '--listen-http', address], `http://${address}/v1/health`);
     const items = Array.from({ length: 400 }, (_, id) => item(`w${id}`, { text: 'Größe 😀' }));
-    const request = toRequest('ntfy', 'Bücher', items);
+    const [request] = toRequests('ntfy', 'Bücher', items);
+    assert(request);
     const target = { url: `http://${address}/ops`, authorization: null };
     const response = await createHttpSend('test')(target, request, AbortSignal.timeout(60_000));
     t.equal(response.status, 200);

@@ -30,6 +30,40 @@ t.test('a good deploy is silent, and a dead node and its service share a message
   t.notMatch(c.requests[1]?.body, /has been removed/);
 });
 
+t.test('a lasting warning shares no incident with an outage at a paging service', async (t) => {
+  const c = await NotifyingCluster.open();
+  await c.add('pager', { format: 'alertmanager', exclude: ['noNodeReady'] });
+  const joinWithLowDisk = () =>
+    c.services.join('w1', 'a', 10, {
+      usage: { cpuMillis: 0, totalCpuMillis: 1, memoryMiB: 0, totalMemoryMiB: 1, disks: {} },
+      imageWithoutSpace: { image: 'web:5', directory: '/var/lib/docker' },
+    });
+  /** The status of each group that the receiver has been sent since the last call. */
+  const takeGroups = (): string[] =>
+    c.requests.splice(0).flatMap(({ channel, body }) => {
+      if (channel !== 'pager') return [];
+      const { groupKey, status } = JSON.parse(body);
+      return `${/severity="(\w+)"/.exec(groupKey)?.[1]} ${status}`;
+    });
+  await joinWithLowDisk();
+  await c.elapse(100);
+  t.same(takeGroups(), ['warning firing']);
+  await loseNode(c, 'w2');
+  await c.elapse(100);
+  t.same(takeGroups(), ['critical firing']);
+  await c.services.join('w2', 'a');
+  await c.elapse(330);
+  t.same(takeGroups(), ['critical resolved']);
+
+  c.services.kill('w1');
+  await c.elapse(100);
+  t.same(takeGroups(), ['critical firing', 'warning resolved'], 'the warned node dies');
+  await joinWithLowDisk();
+  await c.elapse(330);
+  t.same(c.headings(), [['NOW ONLY A WARNING: node w1']]);
+  t.same(takeGroups(), ['critical resolved', 'warning firing'], 'that node returns');
+});
+
 t.test('the maintenance of a drained node is silent, unless a channel asks for it', async (t) => {
   const c = await NotifyingCluster.open();
   await c.add('all', { include: ['nodeLost'] });

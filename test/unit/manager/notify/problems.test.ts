@@ -91,7 +91,12 @@ t.test('a failing backup of a volume is not resolved by becoming overdue', async
 t.test('a lasting warning does not hide a second outage', async (t) => {
   const low = alert('nodeDiskLow', 'w1');
   const watch = new Watch().see(100, LOST).see(400, low).see(100, LOST).see(400);
-  t.same(watch.messages, ['60 new node w1', '560 worse node w1', '900 ended node w1']);
+  t.same(watch.messages, [
+    '60 new node w1',
+    '400 better node w1',
+    '560 worse node w1',
+    '900 ended node w1',
+  ]);
 });
 
 t.test('open problems are repeated daily, in one message', async (t) => {

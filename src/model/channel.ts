@@ -51,7 +51,7 @@ export interface Problem {
   readonly earlierMs: number;
   /** Since when the alert has had the level `bad` without a break, or null. */
   readonly badSince: ClusterTime | null;
-  /** Since when the alert has been only a warning, or null if the latest alert was `bad`. */
+  /** Since when the alert has been only a warning, or null if the latest alert was `bad` or may have hidden an outage. */
   readonly warnSince: ClusterTime | null;
   /** Since when there has been no alert, or null while there is an alert. */
   readonly quietSince: ClusterTime | null;

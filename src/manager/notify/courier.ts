@@ -20,11 +20,6 @@ export interface CourierContext {
   count(channel: string, outcome: 'success' | 'failure'): void;
 }
 
-interface Outcome {
-  readonly response?: Response;
-  readonly error: string | null;
-}
-
 /** Makes the requests to one receiver, and knows when the receiver may be tried again. */
 export class Courier {
   last: Delivery | null;
@@ -55,15 +50,10 @@ export class Courier {
     return this.#inFlight.size === 0 && clock.nowMs() >= this.#readyAt && !isHeldOff;
   }
 
-  /** Makes one attempt, which ends at the first request that fails. Never rejects. */
-  async deliver(requests: readonly OutgoingRequest[]): Promise<Delivery> {
+  /** Makes one attempt. Never rejects. */
+  async deliver(request: OutgoingRequest): Promise<Delivery> {
     const { clock, logger, dateMs, count } = this.#context;
-    let outcome: Outcome = { error: null };
-    for (const request of requests) {
-      outcome = await this.#request(request);
-      if (outcome.error !== null) break;
-    }
-    const { response, error } = outcome;
+    const { response, error } = await this.#request(request);
     const at = dateMs();
     const delivery = {
       at,
@@ -92,7 +82,7 @@ export class Courier {
     for (const abort of this.#inFlight) abort.abort();
   }
 
-  async #request(request: OutgoingRequest): Promise<Outcome> {
+  async #request(request: OutgoingRequest): Promise<{ response?: Response; error: string | null }> {
     const { clock, send } = this.#context;
     const abort = new AbortController();
     const timer = clock.after(TIMEOUT_MS, () => abort.abort());

@@ -4,7 +4,6 @@
  * inside a code block, where they interpret no markup and no mentions.
  */
 import { createHash } from 'node:crypto';
-import type { Alert } from '../../model/alert.js';
 import type { ChannelFormat, ChannelSettings } from '../../model/channel.js';
 import { formatDuration } from '../../model/durations.js';
 import type { WallTime } from '../../model/time.js';
@@ -26,27 +25,24 @@ export const HEARTBEAT: OutgoingRequest = { method: 'GET', headers: {}, body: ''
 const MAX_BYTES = { discord: 2000, slack: 3900, ntfy: 4000 };
 const MAX_JSON_ALERTS = 500;
 
-const FORMATS: Record<ChannelFormat, (message: Message, channel: string) => OutgoingRequest[]> = {
-  slack: (message) => [
+const FORMATS: Record<ChannelFormat, (message: Message, channel: string) => OutgoingRequest> = {
+  slack: (message) =>
     toJson({
       text: formatChat(message, MAX_BYTES.slack, escapeSlack),
       unfurl_links: false,
       unfurl_media: false,
     }),
-  ],
-  discord: (message) => [
+  discord: (message) =>
     toJson({
       content: formatChat(message, MAX_BYTES.discord, (text) => text),
       allowed_mentions: { parse: [] },
     }),
-  ],
-  ntfy: (message) => [toNtfy(message)],
+  ntfy: toNtfy,
   alertmanager: toAlertmanager,
-  heartbeat: () => [HEARTBEAT],
+  heartbeat: () => HEARTBEAT,
 };
 
-/** The requests that carry the message. Only Alertmanager's format can need more than one request. */
-export const formatRequests = ({ format, name }: ChannelSettings, message: Message) =>
+export const formatRequest = ({ format, name }: ChannelSettings, message: Message) =>
   FORMATS[format](message, name);
 
 const toJson = (value: unknown): OutgoingRequest => ({
@@ -172,34 +168,20 @@ const NOT_ENDED = '0001-01-01T00:00:00Z';
 
 /**
  * Version 4 of Alertmanager's webhook (https://prometheus.io/docs/alerting/latest/configuration/),
- * as it is sent with `group_by: [cluster, severity]`. Paging services keep one incident for each
- * `groupKey`, and wake nobody for an incident that has been acknowledged. A warning can stay open
- * for months, so warnings must not share a group with outages. Only a group with a change is sent.
+ * as it is sent with `group_by: [cluster, severity]`. All items of the message have the same level.
+ *
+ * Paging services keep one incident for each `groupKey`, and close the incident when the group's
+ * `status` is `resolved`. So, like Alertmanager, we list all open problems of the group in each
+ * message. A manager that speaks for itself has a group of its own, because that manager does not
+ * know the other problems.
  */
-function toAlertmanager(message: Message, receiver: string): OutgoingRequest[] {
-  return (['bad', 'warn'] as const).flatMap((level) => {
-    const items = message.items.flatMap((item): MessageItem[] => {
-      if (item.level === level) return [item];
-      // A problem that has moved to the other group ends in this group.
-      return item.levelChangedAt === null ? [] : [{ ...item, endedAt: item.levelChangedAt }];
-    });
-    const group = { ...message, items };
-    return listChanges(group).length === 0 ? [] : [toAlertGroup(group, level, receiver)];
-  });
-}
-
-/**
- * An incident is closed when its group's `status` is `resolved`. So, like Alertmanager, we list all
- * open problems of the group in each request. A manager that speaks for itself has a group of its
- * own, because that manager does not know the other problems.
- */
-function toAlertGroup(message: Message, level: Alert['level'], receiver: string): OutgoingRequest {
+function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
   const { clusterId, cluster, manager, isTest, items } = message;
   const groupLabels = {
     ...(isTest && { alertname: 'test' }),
     cluster,
     ...(manager !== null && { manager }),
-    severity: level === 'bad' ? 'critical' : 'warning',
+    severity: items[0]?.level === 'bad' ? 'critical' : 'warning',
   };
   const alerts = items.slice(0, MAX_JSON_ALERTS).map((item) => ({
     status: isOver(item) ? 'resolved' : 'firing',
@@ -212,7 +194,7 @@ function toAlertGroup(message: Message, level: Alert['level'], receiver: string)
     endsAt: item.endedAt === null ? NOT_ENDED : new Date(item.endedAt).toISOString(),
     generatorURL: '',
     fingerprint: createHash('sha256')
-      .update(JSON.stringify([clusterId, manager, item.key, level]))
+      .update(JSON.stringify([clusterId, manager, item.key]))
       .digest('hex')
       .slice(0, 16),
   }));

@@ -10,7 +10,7 @@ import { computeAlerts } from '../alerts/alerts.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { createMessage, isMuted, type NotifierContext } from './context.js';
 import { Courier } from './courier.js';
-import { formatRequests, HEARTBEAT } from './formats.js';
+import { formatRequest, HEARTBEAT } from './formats.js';
 import { createTestItem, type MessageItem, toItem } from './message.js';
 import { Outbox, summarizeProblems } from './outbox.js';
 import { type Observation, type Report, toProblemKey } from './problems.js';
@@ -88,7 +88,7 @@ export class LeaderNotifier {
     const line = this.#getLine(channel);
     const item = createTestItem(channel.name, this.#context.dateMs());
     const message = { ...createMessage(this.#context, [item]), isTest: true };
-    const delivery = await line.outbox.courier.deliver(formatRequests(channel, message));
+    const delivery = await line.outbox.courier.deliver(formatRequest(channel, message));
     line.stored = '';
     void this.#store(channel.name, line);
     return delivery;
@@ -145,7 +145,8 @@ export class LeaderNotifier {
       nowMs: replica.clusterMs(),
       alerts,
       observingSince: this.#startedAt,
-      isHidden: (problem) => lost.has(problem.key) || isHidden(replica.state, keys, problem.alert),
+      isHidden: ({ alert }) =>
+        lost.has(toProblemKey(alert)) || isHidden(replica.state, keys, alert),
       isMuted: isMuted(this.#context),
     };
   }
@@ -162,8 +163,7 @@ export class LeaderNotifier {
       () => true,
       () => false,
     );
-    if (hasMajority && (await courier.deliver([HEARTBEAT])).error === null)
-      line.heartbeatAt = nowMs;
+    if (hasMajority && (await courier.deliver(HEARTBEAT)).error === null) line.heartbeatAt = nowMs;
     line.isBeating = false;
   }
 

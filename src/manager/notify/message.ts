@@ -25,19 +25,16 @@ export interface MessageItem extends Pick<Alert, 'level' | 'text'> {
   readonly labels: Readonly<Record<string, string>>;
   readonly since: WallTime;
   readonly endedAt: WallTime | null;
-  /** When the problem got its current level, if the news is `worse` or `better`. Otherwise null. */
-  readonly levelChangedAt: WallTime | null;
   /** The command to run next. */
   readonly command: string;
 }
 
 export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): MessageItem {
-  const { key, alert, since, phase, quietSince, badSince, warnSince } = report.problem;
-  const hasNewLevel = report.news === 'worse' || report.news === 'better';
+  const { key, alert, since, phase, quietSince } = report.problem;
   const kind = ALERT_KINDS[alert.code].subject;
   const { subject } = alert;
   const hasSubject = kind !== null && subject !== null && key.endsWith(` ${subject}`);
-  const prefix = key === OVERFLOW_KEY ? 'There are too many problems to list, such as: ' : '';
+  const prefix = key.endsWith(OVERFLOW_KEY) ? 'There are too many problems to list, such as: ' : '';
   return {
     news: report.news,
     key,
@@ -46,7 +43,6 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
     labels: hasSubject ? { [kind]: subject } : {},
     since: toDate(since),
     endedAt: phase === 'ended' && quietSince !== null ? toDate(quietSince) : null,
-    levelChangedAt: hasNewLevel ? toDate(badSince ?? warnSince ?? since) : null,
     command: getNextCommand(alert),
   };
 }
@@ -69,6 +65,5 @@ export const createTestItem = (channel: string, at: WallTime): MessageItem => ({
   labels: {},
   since: at,
   endedAt: at,
-  levelChangedAt: null,
   command: 'quorate notify',
 });

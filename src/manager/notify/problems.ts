@@ -57,20 +57,28 @@ export interface Observation {
   readonly isMuted: boolean;
 }
 
-/** Returns the problems after one more look at the alerts. */
-export function updateProblems(problems: readonly Problem[], seen: Observation): Problem[] {
+/**
+ * Returns the problems after one more look at the alerts. With `separatesLevels`, a node's warning
+ * and the same node's outage are two problems, so a problem never changes its level.
+ */
+export function updateProblems(
+  problems: readonly Problem[],
+  seen: Observation,
+  { separatesLevels = false } = {},
+): Problem[] {
   const known = new Set(problems.map(({ key }) => key));
   const alerts = new Map<string, Alert>();
   for (const alert of seen.alerts) {
-    let key = toProblemKey(alert);
-    if (!known.has(key) && known.size >= MAX_PROBLEMS) key = OVERFLOW_KEY;
+    const prefix = separatesLevels && alert.level === 'warn' ? 'warning: ' : '';
+    let key = prefix + toProblemKey(alert);
+    if (!known.has(key) && known.size >= MAX_PROBLEMS) key = prefix + OVERFLOW_KEY;
     known.add(key);
     if (!alerts.has(key)) alerts.set(key, { ...alert, text: shorten(alert.text) });
   }
   const updated = problems.flatMap((problem) => {
     const alert = alerts.get(problem.key);
     alerts.delete(problem.key);
-    return alert ? withAlert(problem, alert, seen.nowMs) : (withoutAlert(problem, seen) ?? []);
+    return alert ? withAlert(problem, alert, seen) : (withoutAlert(problem, seen) ?? []);
   });
   for (const [key, alert] of alerts) updated.push(createProblem(key, alert, seen.nowMs));
   return updated;
@@ -94,9 +102,12 @@ const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem =
   announced: null,
 });
 
-function withAlert(before: Problem, alert: Alert, nowMs: ClusterTime): Problem {
+function withAlert(before: Problem, alert: Alert, seen: Observation): Problem {
+  const { nowMs } = seen;
   const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
-  const warnSince = alert.level === 'warn' ? (before.warnSince ?? nowMs) : null;
+  // During an update, a service shows its warnings but not its outage. That is no improvement.
+  const isOnlyWarning = alert.level === 'warn' && !seen.isHidden(before);
+  const warnSince = isOnlyWarning ? (before.warnSince ?? nowMs) : null;
   const problem = { ...before, alert, badSince, warnSince, quietSince: null };
   if (before.phase !== 'pending') return { ...problem, phase: 'open' };
   if (before.quietSince !== null) {
@@ -129,7 +140,8 @@ function withoutAlert(before: Problem, seen: Observation): Problem | null {
   const { nowMs, observingSince, isMuted } = seen;
   // Nobody wants to hear later of what came and went during a maintenance.
   if (isMuted && before.announced === null) return null;
-  if (before.phase === 'open' && seen.isHidden(before)) return { ...before, quietSince: null };
+  if (before.phase === 'open' && seen.isHidden(before))
+    return { ...before, warnSince: null, quietSince: null };
   const quietSince = before.quietSince ?? nowMs;
   const problem = { ...before, quietSince, badSince: null };
   if (before.phase === 'pending') return nowMs - quietSince > FLAPPING.withinMs ? null : problem;
@@ -177,6 +189,13 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
   return reports.filter(({ news }, index) => index < MAX_CHANGES || news === 'unchanged');
 }
 
+/** Keeps the reports of a single level. If any outage has changed, the warnings wait for the next message. */
+export function selectOneLevel(reports: readonly Report[]): Report[] {
+  const isBad = (report: Report): boolean => getAnnounced(report).level === 'bad';
+  const hasOutageChanged = reports.some((report) => report.news !== 'unchanged' && isBad(report));
+  return reports.filter((report) => isBad(report) === hasOutageChanged);
+}
+
 function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
   const { phase, announced, badSince, warnSince, quietSince } = problem;
   if (phase === 'ended') return announced === null ? 'missed' : 'ended';
@@ -185,8 +204,8 @@ function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
     return 'worse';
   // A low disk can keep a node's problem open for months. If that node dies and returns, the receiver
   // must hear that the outage is over, and later must hear of the node's next death.
-  const isOnlyWarning = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
-  if (announced.level === 'bad' && isOnlyWarning) return 'better';
+  const hasEased = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
+  if (announced.level === 'bad' && hasEased) return 'better';
   return reminds && quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS
     ? 'reminder'
     : 'unchanged';

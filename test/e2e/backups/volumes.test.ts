@@ -245,3 +245,28 @@ t.test(
     t.match(await client.waitFor(id), { state: 'succeeded' });
   },
 );
+
+t.test(
+  'a volume is saved again if the recovery key is replaced during its backup',
+  { skip: skipWithoutTools('minio'), timeout: 0 },
+  async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const { client } = cluster;
+    const notes = createNotes(t, cluster);
+    await addStore(t, cluster, 'minio');
+    await notes.startWorker('w1');
+    const dump = notes.close('dump');
+    await notes.apply();
+    await dump.reached();
+    const { text: newKey, publicKey } = createRecoveryKey();
+    await client.ca.setRecoveryKey(publicKey);
+    dump.open();
+    await waitFor(
+      'a second backup',
+      async () => (await client.volumes.listBackups('notes.db')).length === 2,
+    );
+    await waitForBackup(cluster, 'notes.db');
+    const plan = await client.volumes.planRestore('notes.db');
+    await t.resolves(client.volumes.restore(plan, { recoveryKeys: [newKey] }));
+  },
+);

@@ -1,11 +1,10 @@
 /** Our formats beside the real programs: the JSON that Alertmanager sends, and a server of ntfy. */
-import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/children.js';
-import { formatRequests } from '../../../src/manager/notify/formats.js';
+import { formatRequest } from '../../../src/manager/notify/formats.js';
 import type { MessageItem } from '../../../src/manager/notify/message.js';
 import { createHttpSend } from '../../../src/manager/notify/send.js';
 import type { ChannelFormat } from '../../../src/model/channel.js';
@@ -44,13 +43,12 @@ const item = (node: string, fields: Partial<MessageItem> = {}): MessageItem => (
   labels: { node },
   since: SINCE,
   endedAt: null,
-  levelChangedAt: null,
   command: `quorate nodes ${node}`,
   ...fields,
 });
 
-const toRequests = (format: ChannelFormat, cluster: string, items: MessageItem[]) =>
-  formatRequests(
+const toRequest = (format: ChannelFormat, cluster: string, items: MessageItem[]) =>
+  formatRequest(
     { name: 'ops', format, include: [], exclude: [] },
     { clusterId: cluster, cluster, manager: null, isTest: false, items },
   );
@@ -93,20 +91,14 @@ t.test(
       };
     };
     const ended = { news: 'ended', endedAt: SINCE + 1000 } as const;
-    const low = { code: 'nodeDiskLow', level: 'warn' } as const;
     const steps = [
-      [item('w1'), item('w2'), item('w3', low)],
-      [
-        item('w1', ended),
-        item('w2', { news: 'unchanged' }),
-        item('w3', { ...low, news: 'unchanged' }),
-      ],
-      [item('w2', ended), item('w3', { ...low, news: 'unchanged' })],
-      [item('w3', { ...low, news: 'worse', level: 'bad', levelChangedAt: SINCE + 2000 })],
+      [item('w1'), item('w2')],
+      [item('w3', { code: 'nodeDiskLow', level: 'warn' })],
+      [item('w1', ended), item('w2', { news: 'unchanged' })],
+      [item('w2', ended)],
     ];
-    const requests = steps.flatMap((items) => toRequests('alertmanager', 'shop', items));
-    t.equal(requests.length, 6);
-    for (const [step, ours] of requests.entries()) {
+    for (const [step, items] of steps.entries()) {
+      const ours = toRequest('alertmanager', 'shop', items);
       const alerts = JSON.parse(ours.body).alerts.map(
         ({ labels, annotations, startsAt, endsAt, status }: Record<string, unknown>) => ({
           labels,
@@ -145,8 +137,7 @@ t.test(
     const address = `127.0.0.1:${await freePort(new Set(), null)}`;
     await serve(t, 'ntfy', ['serve', '--listen-http', address], `http://${address}/v1/health`);
     const items = Array.from({ length: 400 }, (_, id) => item(`w${id}`, { text: 'Größe 😀' }));
-    const [request] = toRequests('ntfy', 'Bücher', items);
-    assert(request);
+    const request = toRequest('ntfy', 'Bücher', items);
     const target = { url: `http://${address}/ops`, authorization: null };
     const response = await createHttpSend('test')(target, request, AbortSignal.timeout(60_000));
     t.equal(response.status, 200);

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { formatRequests } from '../../../../src/manager/notify/formats.js';
+import { formatRequest } from '../../../../src/manager/notify/formats.js';
 import { getNextCommand, type MessageItem } from '../../../../src/manager/notify/message.js';
 import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
 import type { ChannelFormat } from '../../../../src/model/channel.js';
@@ -14,15 +14,13 @@ const item = (fields: Partial<MessageItem> = {}): MessageItem => ({
   labels: { service: 'web' },
   since: Date.UTC(2027, 0, 2, 3, 4),
   endedAt: null,
-  levelChangedAt: null,
   command: 'quorate services web',
   ...fields,
 });
 
 function format(format: ChannelFormat, ...items: MessageItem[]): string {
   const message = { clusterId: 'id', cluster: 'shop', manager: null, isTest: false, items };
-  const [request] = formatRequests({ name: 'ops', format, include: [], exclude: [] }, message);
-  return request?.body ?? '';
+  return formatRequest({ name: 'ops', format, include: [], exclude: [] }, message).body;
 }
 const discord = (...items: MessageItem[]): string =>
   JSON.parse(format('discord', ...items)).content;

@@ -42,26 +42,39 @@ t.test('a lasting warning shares no incident with an outage at a paging service'
   const takeGroups = (): string[] =>
     c.requests.splice(0).flatMap(({ channel, body }) => {
       if (channel !== 'pager') return [];
-      const { groupKey, status } = JSON.parse(body);
-      return `${/severity="(\w+)"/.exec(groupKey)?.[1]} ${status}`;
+      const { groupKey, status, commonLabels } = JSON.parse(body);
+      return `${/severity="(\w+)"/.exec(groupKey)?.[1]} ${status} ${commonLabels.alertname}`;
     });
   await joinWithLowDisk();
   await c.elapse(100);
-  t.same(takeGroups(), ['warning firing']);
+  t.same(takeGroups(), ['warning firing nodeDiskLow']);
   await loseNode(c, 'w2');
   await c.elapse(100);
-  t.same(takeGroups(), ['critical firing']);
+  t.same(takeGroups(), ['critical firing nodeLost']);
   await c.services.join('w2', 'a');
   await c.elapse(330);
-  t.same(takeGroups(), ['critical resolved']);
+  t.same(takeGroups(), ['critical resolved nodeLost']);
 
   c.services.kill('w1');
-  await c.elapse(100);
-  t.same(takeGroups(), ['critical firing', 'warning resolved'], 'the warned node dies');
+  await c.elapse(500);
+  t.same(takeGroups(), ['critical firing nodeLost'], 'the warned node dies');
   await joinWithLowDisk();
   await c.elapse(330);
   t.same(c.headings(), [['NOW ONLY A WARNING: node w1']]);
-  t.same(takeGroups(), ['critical resolved', 'warning firing'], 'that node returns');
+  t.same(takeGroups(), ['critical resolved nodeLost'], 'that node returns');
+
+  c.responses.set('pager', 'refuses');
+  await c.services.join('w1', 'a');
+  await loseNode(c, 'w3');
+  await c.elapse(400);
+  takeGroups();
+  c.responses.clear();
+  await c.elapse(150);
+  t.same(
+    takeGroups(),
+    ['critical firing nodeLost', 'warning resolved nodeDiskLow'],
+    'if both groups have changed, the outage is sent first',
+  );
 });
 
 t.test('the maintenance of a drained node is silent, unless a channel asks for it', async (t) => {

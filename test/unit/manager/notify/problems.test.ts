@@ -99,6 +99,12 @@ t.test('a lasting warning does not hide a second outage', async (t) => {
   ]);
 });
 
+t.test('an update that hides an outage does not turn the outage into a warning', async (t) => {
+  const high = alert('serviceMemoryHigh', 'web');
+  const watch = new Watch().see(100, DOWN, high).set({ isHidden: true }).see(600, high);
+  t.same(watch.set({ isHidden: false }).see(100, DOWN, high).messages, ['60 new service web']);
+});
+
 t.test('open problems are repeated daily, in one message', async (t) => {
   const watch = new Watch().see(600, DOWN).see(180_000, DOWN, LOST);
   t.same(watch.messages.slice(2), [

@@ -81,6 +81,7 @@ export const listParts: ListParts = (size) => [
     what: 'In random situations with broken nodes, the breaker prevents at least a third of the needless failures.',
     tier: 'nightly',
     command: ['node', 'dist/bench/checks/breaker.js'],
+    uses: ['test/sim'],
   },
   // These also measure tables of bench/README.md.
   {

@@ -37,13 +37,14 @@ export const listParts: ListParts = (size) => [
     what: 'The checks with real processes notice bugs that were planted in the managers.',
     tier: 'nightly',
     command: runTests(['chaos/planted.long']),
-    uses: ['test/mutants'],
+    uses: ['test/mutants', 'test/sim'],
   },
   {
     name: 'programs',
     what: 'Random programs are ended in random ways. No process is left, and each result is reported correctly.',
     tier: 'nightly',
     command: runProgram('chaos/programs', size(80, 500)),
+    uses: ['test/sim'],
   },
   {
     name: 'task-containers',
@@ -51,6 +52,7 @@ export const listParts: ListParts = (size) => [
     tier: 'nightly',
     command: runProgram('chaos/containers', size(200, 1000)),
     tools: [...DOCKER],
+    uses: ['test/sim'],
   },
   {
     name: 'small-managers',

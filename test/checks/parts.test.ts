@@ -72,6 +72,7 @@ t.test('a specialized helper invalidates only the parts that use its folder', as
   t.same(listAffected('test/week/main.ts'), ['quick', 'week', 'night']);
   t.same(listAffected('test/stacks/main.ts'), ['quick', 'stacks']);
   t.same(listAffected('bench/support/quorate.ts'), ['quick', 'soak', 'fleet']);
+  t.same(listAffected('test/sim/checkers/ledger.ts'), ['quick', 'week']);
   t.same(listAffected('bench/soak.ts'), ['quick', 'soak']);
 });
 

@@ -8,5 +8,6 @@ export const listParts: ListParts = () => [
     command: runTests(['queries/queries.long']),
     tools: ['promtool'],
     reads: ['pages'],
+    uses: ['test/sim'],
   },
 ];

@@ -8,5 +8,6 @@ export const listParts: ListParts = (size) => [
     command: runTests(['restarts/restarts.long'], { timeoutMinutes: 120 }),
     env: { TAP_TIMEOUT: '0' },
     seeds: { fixed: firstSeeds(size, 50, 50) },
+    uses: ['test/sim'],
   },
 ];

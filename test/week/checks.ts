@@ -10,7 +10,7 @@ export const listParts: ListParts = (size) => [
     tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
     reads: ['pages'],
     variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
-    uses: ['test/deploy', 'test/install'],
+    uses: ['test/deploy', 'test/install', 'test/sim'],
   },
   {
     name: 'week-outage',
@@ -22,6 +22,6 @@ export const listParts: ListParts = (size) => [
     tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
     reads: ['pages'],
     variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
-    uses: ['test/deploy', 'test/install'],
+    uses: ['test/deploy', 'test/install', 'test/sim'],
   },
 ];

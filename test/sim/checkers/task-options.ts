@@ -13,6 +13,8 @@ interface TrackedTask {
   begun: boolean;
   alive: boolean;
   cancelRequested: boolean;
+  /** Only a task that has not succeeded gives up its unique key when the task is deleted. */
+  hasSucceeded: boolean;
   /** The finishedSeq of its latest completion, or 0. */
   finishedSeq: number;
 }
@@ -42,6 +44,8 @@ export class TaskOptionsChecker {
   /** The finished tasks that this block retries. */
   #retried: { readonly id: string; readonly finishedSeq: number }[] = [];
   #atMs = 0;
+  /** In cluster version 1, a deleted task keeps its unique key. */
+  #deletionFreesKeys = false;
 
   constructor(ledger: Ledger) {
     this.#ledger = ledger;
@@ -79,8 +83,10 @@ export class TaskOptionsChecker {
             task !== undefined &&
             outcome.verdicts[at] === 'accepted' &&
             (state !== 'released' || 'postpone' in item)
-          )
+          ) {
             task.begun = true;
+            task.hasSucceeded = state === 'succeeded';
+          }
         });
         return;
       case 'pause':
@@ -99,11 +105,13 @@ export class TaskOptionsChecker {
         return;
       }
       case 'deleteTask': {
-        // It may have finished in this block, and then leaves no record.
         const task = this.#tasks.get(command.taskId);
-        if (outcome.code === 'ok' && task?.alive === true) this.#leave(task);
+        if (outcome.code === 'ok' && task !== undefined) this.#deleted(task);
         return;
       }
+      case 'setVersion':
+        if (outcome.code === 'ok' && command.number >= 2) this.#deletionFreesKeys = true;
+        return;
       case 'retry': {
         const task = this.#tasks.get(command.taskId);
         if (outcome.code === 'uniqueConflict')
@@ -144,6 +152,7 @@ export class TaskOptionsChecker {
       begun: false,
       alive: true,
       cancelRequested: false,
+      hasSucceeded: false,
       finishedSeq: 0,
     };
     this.#tasks.set(id, task);
@@ -155,6 +164,14 @@ export class TaskOptionsChecker {
         `block ${index} accepts ${id}, although ${kept.id} holds the unique key ${unique.key} until ${kept.untilMs}`,
       );
     this.#join(task, unique.key);
+  }
+
+  #deleted(task: TrackedTask): void {
+    // The task may have finished in this block, and in that case it leaves no record.
+    if (task.alive) this.#leave(task);
+    const { id, own } = task.spec;
+    if (own.unique === null || task.hasSucceeded || !this.#deletionFreesKeys) return;
+    if (this.#heldKeys.get(own.unique.key)?.id === id) this.#heldKeys.delete(own.unique.key);
   }
 
   #leave(task: TrackedTask, isReplaced = false): void {
@@ -237,6 +254,7 @@ export class TaskOptionsChecker {
     task.spec = withOptions(task.spec, { runAt, startDeadline, deadline });
     const { unique, maxAttempts } = optionsOf(task.spec);
     task.cancelRequested = now.status.cancelRequested;
+    task.hasSucceeded = now.status.state === 'succeeded';
     const alive = !FINISHED.has(now.status.state);
     const ended = !alive && now.status.finishedSeq !== task.finishedSeq;
     if (alive && !task.alive && unique !== null) this.#join(task, unique.key);

@@ -5,7 +5,20 @@ import { fuzz } from './fuzz.js';
 t.setTimeout(0);
 
 const { SEED, LONG } = process.env;
-const count = LONG === '1' ? 20 : 1;
-const seeds = SEED === undefined ? Array.from({ length: count }, (_, at) => at + 2) : [+SEED];
-for (const seed of seeds)
-  t.test(`no input stops a manager, seed ${seed}`, { timeout: 900_000 }, (t) => fuzz(t, seed, 100));
+const TIMEOUT_MS = 1_200_000;
+
+if (SEED !== undefined || LONG !== '1') {
+  const seed = Number(SEED ?? 2);
+  t.test(`no input stops a manager, seed ${seed}`, { timeout: TIMEOUT_MS }, (t) =>
+    fuzz(t, seed, 100),
+  );
+} else {
+  // A seed takes minutes, and waits for commits most of that time. So several seeds run at once, each
+  // in a process of its own. Without NODE_TEST_CONTEXT, such a process reports to us in TAP.
+  t.jobs = 3;
+  const { NODE_TEST_CONTEXT: _, ...inherited } = process.env;
+  for (let seed = 2; seed <= 21; seed++) {
+    const options = { env: { ...inherited, SEED: String(seed) }, timeout: TIMEOUT_MS };
+    t.spawn(process.execPath, [import.meta.filename], options, `seed ${seed}`);
+  }
+}

@@ -26,7 +26,11 @@ const BASE_BYTES = 32 * MEBI;
 /** A semi-space is doubled while it is within this size, or within half of the state. */
 const MAX_DOUBLED_BYTES = 5 * MEBI;
 const GROWING_PERCENT = 50;
-const LARGE_STATE_BYTES = 64 * MEBI;
+/**
+ * While a follower catches up on large inputs, much garbage reaches its old generation. With V8's
+ * default, a follower with 140 MiB of live objects took 600 MiB (bench/payload-backlog.ts).
+ */
+const LARGE_STATE_BYTES = 256 * MEBI;
 /** V8 itself grows a heap with a lower limit by less than `GROWING_PERCENT` (heap-controller.cc). */
 const SMALL_LIMIT_BYTES = 768 * MEBI;
 /**

@@ -17,6 +17,7 @@ t.test('the flags follow the size of the heap, and are set only when they change
   t.same(choose(heap()), [YOUNG, OLD]);
   t.same(choose(heap()), []);
   t.same(choose(heap({ live: 60 })), ['--semi-space-growth-factor=2']);
+  t.same(choose(heap({ live: 200, semi: 16 })), [], 'a backlog of some 400,000 tasks');
   t.same(choose(heap({ live: 300, semi: 64 })), ['--heap-growing-percent=0']);
   t.same(choose(heap()), [YOUNG, OLD], 'the backlog is gone');
   t.same(choose(heap({ semi: 1 })), ['--semi-space-growth-factor=2'], 'V8 has shrunk it at rest');

@@ -12,6 +12,7 @@ import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
 import type { GroupCommit, StateWrite } from './group-commit.js';
+import { type HeartbeatDelay, isLongAppend } from './heartbeat-delay.js';
 import type { LeaderRole } from './leader-role.js';
 import type { Proposals } from './proposals.js';
 import type { Reads } from './reads.js';
@@ -35,6 +36,7 @@ export interface EffectRunnerOptions {
   readonly disk: () => DiskSpace | null;
   readonly machine: StateMachine;
   readonly groupCommit: GroupCommit;
+  readonly heartbeatDelay: HeartbeatDelay;
   readonly proposals: Proposals;
   readonly reads: Reads;
   readonly snapshots: Snapshots;
@@ -61,12 +63,13 @@ export class EffectRunner {
 
   run(raft: Raft, effects: Effects): void {
     const { machine, groupCommit, transport, counters, snapshots } = this.#options;
-    const { proposals, reads, storage, step, fail } = this.#options;
+    const { proposals, reads, storage, step, fail, heartbeatDelay, clock } = this.#options;
     for (const write of effects.writes) {
       if (write.snapshot !== null) machine.replacing = write.snapshot;
       groupCommit.push(write);
     }
     for (const message of effects.send) transport.send(message);
+    if (effects.send.some(isLongAppend)) heartbeatDelay.recordLongAppend(clock.nowMs());
     counters.messagesSent += effects.send.length;
     // PERF: flush messages before the write starts and entries are applied, because a commit waits
     // for the other managers' disks. A leader whose own disk is busy does not flush, so that more

@@ -9,6 +9,12 @@ import type { Timing } from '../shared/config.js';
 const SAFETY_FACTOR = 8;
 const MAX_GRACE_TIMEOUTS = 3;
 const HALF_LIFE_MS = 30_000;
+/** An append of this many bytes can fill the queue of a slow link at once. */
+const LONG_APPEND_BYTES = 64 << 10;
+
+export const isLongAppend = (message: Message): boolean =>
+  message.type === 'appendRequest' &&
+  message.entries.reduce((bytes, { data }) => bytes + data.length, 0) >= LONG_APPEND_BYTES;
 
 /**
  * Extends the election timeout while heartbeats arrive late, as TCP does with its retransmission
@@ -21,6 +27,7 @@ export class HeartbeatDelay {
   #peakTicks = 0;
   #peakAt = 0;
   #transferAt = Number.NEGATIVE_INFINITY;
+  #longAppendAt = Number.NEGATIVE_INFINITY;
 
   constructor(timing: Timing) {
     this.#timing = timing;
@@ -60,17 +67,31 @@ export class HeartbeatDelay {
     this.#transferAt = nowMs;
   }
 
+  /**
+   * Records that this leader has sent a long append. A follower will soon report that the append is
+   * arriving. But a slow link drops the most packets at the start of a transfer, so that report may
+   * itself come later than the election timeout.
+   */
+  recordLongAppend(nowMs: number): void {
+    this.#longAppendAt = nowMs;
+  }
+
   /** Whether heartbeats may be waiting behind a long message. */
   isTransferring(nowMs: number): boolean {
-    const { tickMs, electionTicks } = this.#timing;
-    return nowMs - this.#transferAt < (MAX_GRACE_TIMEOUTS + 1) * electionTicks * tickMs;
+    return this.#isRecent(this.#transferAt, nowMs);
   }
 
   getGraceTicks(nowMs: number): number {
     // A saturated link drops packets, and TCP delivers nothing until it has sent them again.
-    return this.isTransferring(nowMs)
+    return this.isTransferring(nowMs) || this.#isRecent(this.#longAppendAt, nowMs)
       ? MAX_GRACE_TIMEOUTS * this.#timing.electionTicks
       : this.#getLagTicks(nowMs);
+  }
+
+  /** Whether a time lies within the longest election timeout. */
+  #isRecent(timeMs: number, nowMs: number): boolean {
+    const { tickMs, electionTicks } = this.#timing;
+    return nowMs - timeMs < (MAX_GRACE_TIMEOUTS + 1) * electionTicks * tickMs;
   }
 
   #getLagTicks(nowMs: number): number {

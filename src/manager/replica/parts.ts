@@ -1,4 +1,5 @@
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
+import { NO_SERVER } from '../../../raft/ids.js';
 import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
 import { type InstallSnapshot, NO_ROUND } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
@@ -315,6 +316,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     disk: monitor.disk,
     machine,
     groupCommit,
+    heartbeatDelay,
     proposals,
     reads,
     snapshots,
@@ -329,6 +331,14 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     fail,
   });
 
+  // During a transfer, a follower waits longer for its leader. For just as long, the follower must
+  // not help to elect another manager, whose own packets from the leader may have been dropped.
+  const awaitsTransfer = (): boolean =>
+    heartbeatDelay.isTransferring(clock.nowMs()) &&
+    isAlive() &&
+    !core().isLeader &&
+    core().leader !== NO_SERVER;
+
   const transportEvents: TransportEvents = {
     message: (message) => {
       ticker.catchUp();
@@ -338,6 +348,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
         heartbeatDelay.record(message, clock.nowMs());
       if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)
         return;
+      if (message.type === 'preVoteRequest' && awaitsTransfer()) return;
       // A stopping manager must not take over leadership.
       if (message.type !== 'timeoutNow' || isRunning()) step({ type: 'message', message });
     },

@@ -491,6 +491,11 @@ class Link implements PeerTransport {
     if (this.#process.alive) this.#events?.refused(server);
   }
 
+  /** Reports that a long message from the server is still arriving. */
+  reportReceiving(server: ServerId): void {
+    this.#events?.receiving(server);
+  }
+
   silentMs(): number {
     return 0;
   }

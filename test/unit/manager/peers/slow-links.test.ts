@@ -1,8 +1,10 @@
+import { randomBytes } from 'node:crypto';
 import { serverId, term } from '../../../../raft/ids.js';
 import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
 import { HeartbeatDelay } from '../../../../src/manager/replica/heartbeat-delay.js';
 import { DEFAULT_TIMING } from '../../../../src/manager/shared/config.js';
 import t from '../../../exact-tap.js';
+import { VirtualCluster } from '../helpers.js';
 
 /** The times at which a frame of 1 MB is reported, if it arrives in packets at this rate. */
 function getReports(kbits: number, progress = new FrameProgress(), startMs = 0): number[] {
@@ -30,4 +32,72 @@ t.test('the election timeout is longer during a transfer, and as before after it
   delay.recordTransfer(heartbeat.from, 1450);
   delay.record(heartbeat, 1500);
   t.same([delay.getGraceTicks(1500), delay.getGraceTicks(3500)], [30, 0]);
+});
+
+/** Submits a task, and from then on loses everything that the followers send to the leader. */
+async function submitWithoutResponses(inputBytes: number) {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  await sim.elapse(3000);
+  const { leader } = sim;
+  for (const { config } of sim.followers) sim.network.cut(config.name, leader.config.name);
+  // The input is random, because the manager compresses large inputs.
+  const input = randomBytes(inputBytes).toString('base64');
+  const run = { type: 'handler', name: 'work', input } as const;
+  const submitted = sim.submit(leader, { run }).then(
+    () => 'accepted',
+    () => 'refused',
+  );
+  const countStepDowns = (): number => leader.replica.leaderChanges.stepDowns.quorumLost;
+  return { sim, submitted, countStepDowns };
+}
+
+t.test('a leader stays if the first responses to a long append are lost', async (t) => {
+  const { sim, submitted, countStepDowns } = await submitWithoutResponses(100_000);
+  await sim.elapse(1500);
+  sim.network.heal();
+  t.same([await sim.wait(submitted), countStepDowns()], ['accepted', 0]);
+});
+
+for (const [inputBytes, withinMs] of [
+  [1000, 700],
+  [100_000, 2200],
+] as const)
+  t.test(
+    `after an append of ${inputBytes} bytes, a leader without responses steps down`,
+    async (t) => {
+      const { sim, countStepDowns } = await submitWithoutResponses(inputBytes);
+      await sim.elapse(withinMs);
+      t.equal(countStepDowns(), 1);
+    },
+  );
+
+/** One follower has received the start of a long append. From then on, nothing from the leader arrives. */
+async function stallTransfer() {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  await sim.elapse(3000);
+  const { leader } = sim;
+  const links = sim.followers.map(({ config }) => {
+    sim.network.cut(leader.config.name, config.name);
+    return sim.network.links.get(config.name);
+  });
+  links[0]?.reportReceiving(serverId(leader.id));
+  const hasNewLeader = (): boolean =>
+    sim.managers.some((manager) => manager !== leader && manager.replica.leader?.id === manager.id);
+  return { sim, leader, links, hasNewLeader };
+}
+
+t.test('a follower that waits for a long append helps to elect nobody else', async (t) => {
+  const { sim, hasNewLeader } = await stallTransfer();
+  await sim.elapse(1800);
+  t.equal(hasNewLeader(), false);
+  await sim.elapse(1700);
+  t.equal(hasNewLeader(), true, 'unless the append does not continue');
+});
+
+t.test('a leader that dies during a long append is replaced at once', async (t) => {
+  const { sim, leader, links, hasNewLeader } = await stallTransfer();
+  links[1]?.reportReceiving(serverId(leader.id));
+  for (const link of links) link?.refuse(serverId(leader.id));
+  await sim.elapse(200);
+  t.equal(hasNewLeader(), true);
 });

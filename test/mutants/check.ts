@@ -22,7 +22,11 @@ export interface Verdict {
   readonly ms: number;
 }
 
-const LIMIT_MS: Record<Checker['kind'], number> = { unit: 180_000, model: 180_000, sim: 240_000 };
+/**
+ * A checker that exceeds its limit counts as having caught the mutant. So the limits are several
+ * times what the slowest checkers need, or else a busy machine could hide a surviving mutant.
+ */
+const LIMIT_MS: Record<Checker['kind'], number> = { unit: 600_000, model: 180_000, sim: 1_200_000 };
 
 /** Runs one checker on the tree in `slot`. */
 export async function ask(slot: Slot, checker: Checker): Promise<Verdict> {

@@ -1,7 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import type { TaskRequest } from '../../src/protocol/schemas/tasks.js';
+import type { TaskRequest, TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { CANNOT_RUN } from '../checks/part.js';
 import { SimRandom } from '../sim/random.js';
@@ -66,7 +66,7 @@ async function main(containers: number, seed: number): Promise<void> {
     let lastFinishedMs = systemClock.nowMs();
     const ends = Promise.all(
       plans.map(async ({ request }) => {
-        const view = await client.waitFor(request.id);
+        const view = await waitForEnd(client, request.id);
         finished++;
         lastFinishedMs = systemClock.nowMs();
         return view;
@@ -138,6 +138,24 @@ async function main(containers: number, seed: number): Promise<void> {
     await cluster.close();
     engine.close();
     rmSync(folder, { recursive: true, force: true, maxRetries: 3 });
+  }
+}
+
+/**
+ * Waits until a task has ended, and retries the task if our own kills have made it look poisonous.
+ *
+ * EXCUSE(innocent-but-poisonous): after two kills of its worker, a task runs alone. If a third kill
+ * happens to hit that run, the cluster has to blame the task.
+ */
+async function waitForEnd(client: LocalCluster['client'], id: string): Promise<TaskView> {
+  for (;;) {
+    const view = await client.waitFor(id);
+    const losses = view.attempts.filter(
+      ({ outcome, assignedAt }) => outcome === 'lost' && assignedAt >= view.retriedAt,
+    );
+    if (!view.result?.error?.startsWith('poisonous:') || losses.length < 3) return view;
+    process.stdout.write(`${id} was blamed for ${losses.length} kills, and is retried\n`);
+    await client.retry(id);
   }
 }
 

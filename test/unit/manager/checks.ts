@@ -5,7 +5,7 @@ export const listParts: ListParts = (size) => [
     name: 'invalid-calls',
     what: 'No random invalid call stops a manager.',
     tier: 'nightly',
-    command: runTests(['unit/manager/fuzz/fuzz.long'], { timeoutMinutes: 120 }),
+    command: runTests(['unit/manager/fuzz/fuzz.long'], { timeoutMinutes: 300 }),
     env: { TAP_TIMEOUT: '0', LONG: size(0, 1) },
   },
   {

@@ -5,7 +5,8 @@ import { fuzz } from './fuzz.js';
 t.setTimeout(0);
 
 const { SEED, LONG } = process.env;
-const TIMEOUT_MS = 1_200_000;
+/** A seed takes over 20 minutes on a busy machine. This limit is only there to end a seed that hangs. */
+const TIMEOUT_MS = 3_600_000;
 
 if (SEED !== undefined || LONG !== '1') {
   const seed = Number(SEED ?? 2);

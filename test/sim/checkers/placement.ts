@@ -8,10 +8,11 @@ import {
   toAmounts,
 } from '../../../src/cluster/state/fit.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import type { ClusterState, NodeEntry } from '../../../src/cluster/state/state.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../../src/cluster/state/state.js';
 import { NO_VOLUMES, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { getVersion, toInstanceSpec } from '../../../src/model/service.js';
 import { withOptions } from '../../../src/model/spec.js';
+import type { Reservation } from '../../../src/scheduler/room/reservations.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import { fail } from '../failure.js';
 import { isBeingStopped, PreemptionChecker } from './preemption.js';
@@ -74,6 +75,23 @@ function mayKeepOut(holder: TaskSpec, task: Task): boolean {
   return holder.id !== task.id && rank(holder) >= rank(task) && competes;
 }
 
+/**
+ * Whether an equal task has reserved another node, and may not start on the node of `reservation`.
+ *
+ * EXCUSE(backfill-behind-a-holder): if the task started there, the other reservation would end.
+ */
+function waitsBehindHolder(
+  { reservations }: Scheduler,
+  task: TaskEntry,
+  reservation: Reservation,
+  nowMs: number,
+): boolean {
+  const own = reservations.findOwn(task, task.schedulingClass);
+  return (
+    own !== undefined && own !== reservation && !reservations.admits(reservation, own.spec, nowMs)
+  );
+}
+
 /** Tries every task on every node, after a complete pass that has placed nothing. */
 export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.state.nowMs): void {
   const { state, reservations } = scheduler;
@@ -128,7 +146,8 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
       const isReserved =
         reservation !== undefined &&
         mayKeepOut(reservation.spec, task) &&
-        !reservations.admits(reservation, task, nowMs);
+        (!reservations.admits(reservation, task, nowMs) ||
+          waitsBehindHolder(scheduler, task, reservation, nowMs));
       if (!isReserved && !isClaimed(node, task) && !isEmptied(node))
         fail('no capacity idles', `task ${task.id} stays parked, but fits on ${node.id}`);
     }

@@ -104,6 +104,16 @@ t.test('a task backfills only if its timeout ends before the holder can start', 
   t.same(unknown.after('n0'), [], 'the running tasks have no timeouts to compare with');
 });
 
+t.test('a task does not backfill if that would end the reservation of an equal task', async (t) => {
+  const { c, after, reserved } = busy(['a', 'b'], { timeout: 60_000 });
+  c.submit('large', { ...LARGE, ...on('a') });
+  c.submit('endless', { resources: { slots: 2 } });
+  c.submit('short', { resources: { slots: 2 }, timeout: 1000 });
+  after();
+  t.same([after('a0', 'a1'), reserved()], [[], ['large:a', 'endless:b']]);
+  t.same(after('b0', 'b1'), ['endless', 'short']);
+});
+
 t.test('others may use what the holder does not need', async (t) => {
   const { c, after } = busy(['n'], { resources: { cpuMillis: 1000 } });
   c.submit('large', { resources: { cpuMillis: 4000 } });

@@ -1,6 +1,7 @@
 /** The logs and figures of containers, read from a real Docker without a cluster around it. */
 import { existsSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { waitAtMost } from '../../../src/client/retry.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
@@ -16,7 +17,7 @@ import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
-import { temporary, waitFor } from '../cluster.js';
+import { temporary, WAIT_MS, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 const skip = PrivateEngine.missing('docker') ?? false;
@@ -102,13 +103,26 @@ class Subject {
 
   async exit(script: string): Promise<void> {
     this.#send(`${script}\nexit`);
-    await this.docker.wait(this.id);
+    await this.#waitForEngine("the container's exit", this.docker.wait(this.id));
+  }
+
+  /**
+   * The engine's streams have no timeout. If a stream never ends, the test will fail with the name of
+   * the step, instead of blocking the whole file until the runner kills it without any details.
+   */
+  async #waitForEngine(what: string, work: Promise<void>): Promise<void> {
+    if (await waitAtMost(systemClock, WAIT_MS, work)) return;
+    const { State } = await this.docker.inspect(this.id);
+    const source = this.docker.hasReadWholeLog ? 'the whole log' : 'an attachment';
+    throw new Error(
+      `waited too long for ${what}. The container is ${State.Status}, and the worker reads ${source}`,
+    );
   }
 
   /** Lets the container exit, and returns the stored log and the output of the result. */
   async finish(script = '') {
     await this.exit(script);
-    await this.#copied;
+    await this.#waitForEngine('the end of the output', this.#copied);
     const all = { ...(await this.#read()), result: this.#worker.output.result().output };
     this.stopWorker();
     this.docker.close();

@@ -15,7 +15,7 @@ import type {
 import type { Timer } from '../../src/shared/clock.js';
 import { decodeToJson } from '../../src/shared/payload.js';
 import { SimFailure } from './failure.js';
-import type { Network } from './network.js';
+import { type Network, OrderedStream } from './network.js';
 import type { Process } from './scheduler.js';
 import { requestViolation, responseViolation } from './validation.js';
 
@@ -281,7 +281,7 @@ class Connection {
   /** Created lazily: an AbortController is expensive, and most calls never need the signal. */
   #abort: AbortController | null = null;
   #aborted = false;
-  #lastArrivalMs = 0;
+  readonly #toCaller: OrderedStream;
   #stalled = false;
   #answered = false;
   readonly #unsubscribers: (() => void)[] = [];
@@ -299,6 +299,7 @@ class Connection {
     this.#from = from;
     this.#server = server;
     this.#broken = broken;
+    this.#toCaller = new OrderedStream(network.scheduler);
     network.stats.calls++;
     if (signal !== null) {
       if (signal.aborted) {
@@ -418,12 +419,8 @@ class Connection {
       return;
     }
     network.scheduler.note(text);
-    const now = network.scheduler.nowMs;
-    this.#lastArrivalMs = Math.max(
-      this.#lastArrivalMs,
-      now + network.latencyMs(server.endpoint, this.#from),
-    );
-    this.#caller.at(this.#lastArrivalMs - now, 'answer', () => {
+    const latencyMs = network.latencyMs(server.endpoint, this.#from);
+    this.#toCaller.send(this.#caller, latencyMs, 'answer', () => {
       if (this.#stalled) return;
       if (network.isCut(server.endpoint, this.#from)) {
         this.#stall();

@@ -1,5 +1,5 @@
 import type { SimRandom } from './random.js';
-import type { Scheduler } from './scheduler.js';
+import type { Process, Scheduler } from './scheduler.js';
 
 /** Network fault rates. Probabilities are per message. */
 export interface NetworkFaults {
@@ -27,6 +27,28 @@ export const NO_FAULTS: NetworkFaults = {
   delayMs: 0,
   damage: 0,
 };
+
+/** One direction of a TCP connection. A message never overtakes an earlier message. */
+export class OrderedStream {
+  /** The time at which the newest message arrives. */
+  #lastArrivalMs = 0;
+  readonly #scheduler: Scheduler;
+  readonly #inFlight: (() => void)[] = [];
+
+  constructor(scheduler: Scheduler) {
+    this.#scheduler = scheduler;
+  }
+
+  /** Calls `arrived` in `receiver` after `latencyMs`, or later if earlier messages are slower. */
+  send(receiver: Process, latencyMs: number, label: string, arrived: () => void): void {
+    const { nowMs } = this.#scheduler;
+    this.#lastArrivalMs = Math.max(this.#lastArrivalMs, nowMs + latencyMs);
+    // Messages that queue behind a slow message have the same time of arrival, but rounding can give
+    // their events slightly different times. So each event delivers the oldest message.
+    this.#inFlight.push(arrived);
+    receiver.at(this.#lastArrivalMs - nowMs, label, () => this.#inFlight.shift()?.());
+  }
+}
 
 /**
  * Connectivity, latency and faults between endpoints. Endpoints are machines, such as m1, w1 and
@@ -103,7 +125,8 @@ export class Network {
 
   /**
    * The delay of a message sent now, preserving the order on its link. `lane` separates independent
-   * connections.
+   * connections. Rounding can still swap two messages, which Raft must tolerate. A protocol that
+   * relies on the order needs an OrderedStream.
    */
   orderedDelayMs(from: string, to: string, lane = ''): number {
     const key = `${from}>${to}${lane}`;

@@ -4,6 +4,7 @@ import { isQuick, slow } from '../slow.js';
 import { failureText, RunTotals, SOMETIMES } from './campaign.js';
 import { RaftChecker } from './checkers/raft.js';
 import { SimFailure } from './failure.js';
+import { OrderedStream } from './network.js';
 import type { Plan } from './profiles.js';
 import { SimRandom } from './random.js';
 import { runSeed } from './run.js';
@@ -273,6 +274,28 @@ t.test('a pause suspends a process, and a crash ends it', async (t) => {
   scheduler.at(100, null, 'mend', () => paused.resume());
   await scheduler.run(() => false);
   t.same(seen, ['paused 10 at 10', 'dead 10 at 10', 'paused 20 at 100', 'paused 30 at 100']);
+});
+
+t.test('the messages of a connection do not overtake a slow message or each other', async (t) => {
+  const scheduler = new Scheduler();
+  const receiver = scheduler.newProcess('receiver');
+  const random = new SimRandom(1);
+  const sent = Array.from({ length: 100 }, (_, index) => index);
+  const received: number[][] = [];
+  // Rounding affects only some times of arrival, so the test tries many connections.
+  for (let connection = 0; connection < 20; connection++) {
+    const stream = new OrderedStream(scheduler);
+    const arrived: number[] = [];
+    received.push(arrived);
+    for (const index of sent) {
+      const latencyMs = index === 0 ? 1500 + random.exponential(100) : 1;
+      scheduler.at(7.1 * index, null, 'send', () =>
+        stream.send(receiver, latencyMs, 'message', () => arrived.push(index)),
+      );
+    }
+  }
+  await scheduler.run(() => false);
+  for (const arrived of received) t.same(arrived, sent);
 });
 
 t.test('a loop that starves the event loop is a failure, not a hang', async (t) => {

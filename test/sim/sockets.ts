@@ -11,7 +11,7 @@ import { ManagerConnections } from '../../src/worker/connection/manager-connecti
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import type { CallHooks, Server, ServerTable } from './calls.js';
 import { SimFailure } from './failure.js';
-import type { Network } from './network.js';
+import { type Network, OrderedStream } from './network.js';
 import type { Process } from './scheduler.js';
 import { requestViolation, responseViolation } from './validation.js';
 
@@ -58,9 +58,8 @@ class SimSocket implements Socket {
   /** Delivery has stopped, and neither end has noticed. */
   #stalled = false;
   #closed = false;
-  /** The arrival time of the last message in each direction, used to preserve order. */
-  #upMs = 0;
-  #downMs = 0;
+  readonly #toManager: OrderedStream;
+  readonly #toWorker: OrderedStream;
   readonly #unsubscribers: (() => void)[] = [];
 
   constructor(
@@ -76,6 +75,8 @@ class SimSocket implements Socket {
     this.#server = server;
     this.#manager = server?.process ?? null;
     this.#events = events;
+    this.#toManager = new OrderedStream(network.scheduler);
+    this.#toWorker = new OrderedStream(network.scheduler);
     network.stats.lines++;
     if (server === null || !server.process.alive || server.lines === null) {
       worker.at(network.latencyMs(from, from), 'rejected', () =>
@@ -129,7 +130,6 @@ class SimSocket implements Socket {
   #up(arrived: () => void): void {
     const { endpoint } = this.#server as Server;
     const process = this.#manager as Process;
-    const now = this.#network.scheduler.nowMs;
     if (!this.#passes(this.#from, endpoint)) return;
     if (!process.alive) {
       this.#worker.at(this.#network.latencyMs(endpoint, this.#from), 'reset', () =>
@@ -137,18 +137,15 @@ class SimSocket implements Socket {
       );
       return;
     }
-    this.#upMs = Math.max(this.#upMs, now + this.#network.latencyMs(this.#from, endpoint));
-    process.at(this.#upMs - now, 'line', () => {
+    this.#toManager.send(process, this.#network.latencyMs(this.#from, endpoint), 'line', () => {
       if (!this.#stalled) arrived();
     });
   }
 
   #down(arrived: () => void): void {
     const { endpoint } = this.#server as Server;
-    const now = this.#network.scheduler.nowMs;
     if (this.#closed || !this.#worker.alive || !this.#passes(endpoint, this.#from)) return;
-    this.#downMs = Math.max(this.#downMs, now + this.#network.latencyMs(endpoint, this.#from));
-    this.#worker.at(this.#downMs - now, 'line', () => {
+    this.#toWorker.send(this.#worker, this.#network.latencyMs(endpoint, this.#from), 'line', () => {
       if (!this.#stalled && !this.#closed) arrived();
     });
   }
@@ -191,9 +188,7 @@ class SimSocket implements Socket {
       this.#stalled || network.isCut(this.#from, server.endpoint)
         ? network.random.real(2000, 20_000)
         : network.latencyMs(this.#from, server.endpoint);
-    process.at(Math.max(delayMs, this.#upMs - network.scheduler.nowMs), 'hangup', () =>
-      this.#managerEnd(),
-    );
+    this.#toManager.send(process, delayMs, 'hangup', () => this.#managerEnd());
   }
 
   #managerEnd(): void {

@@ -33,6 +33,14 @@ async function within(what: string, call: CliCall): Promise<CliResult> {
   );
 }
 
+/**
+ * If a search or the check of a backup takes more than a second, the command reports its progress
+ * on stderr. That depends on how busy the machine is, so this function removes those lines.
+ */
+function withoutProgress(result: CliResult): CliResult {
+  return { ...result, stderr: result.stderr.replaceAll(/^(found|checking, MiB): .*\n/gm, '') };
+}
+
 t.test('the CLI commands', async (t) => {
   const cluster = await TestCluster.start(t, {
     managers: 1,
@@ -612,7 +620,7 @@ t.test('the CLI commands', async (t) => {
     { skip: existsSync(FULL) ? false : `no ${FULL} here` },
     async (t) => {
       const full = (...args: string[]): Promise<CliResult> =>
-        cli(t, args, { managers: cluster.local.addresses, stdout: FULL });
+        cli(t, args, { managers: cluster.local.addresses, stdout: FULL }).then(withoutProgress);
       const oneLine = (words: string): RegExp =>
         new RegExp(
           `^error \\[outputFailed\\]: stdout could not be written \\(ENOSPC[^\n]*${words}[^\n]*\\n$`,
@@ -649,10 +657,9 @@ t.test('the CLI commands', async (t) => {
     const leftBy = (args: string[], input = ''): Promise<CliResult> => {
       const call = startCli(t, args, { managers: cluster.local.addresses, input });
       call.process.stdout?.destroy();
-      return call.done;
+      return call.done.then(withoutProgress);
     };
-    // A search that takes over a second reports its progress.
-    t.match(await leftBy(['tasks', '--limit', '0']), { code: 0, stderr: /^(found: .*\n)*$/ });
+    t.match(await leftBy(['tasks', '--limit', '0']), { code: 0, stderr: '' });
     t.match(await leftBy(['--help']), { code: 0, stderr: '' });
     t.match(await leftBy(['run', '--quiet', '--', 'sh', '-c', 'echo unheard; exit 3']), {
       code: 3,
@@ -703,10 +710,8 @@ t.test('the CLI commands', async (t) => {
       'it is not empty any more',
     );
     writeFileSync(file, 'nonsense');
-    t.match(await cluster.cli('restore', file, '--data-dir', join(folder, 'other')), {
-      code: 1,
-      stderr: /^error \[backupDamaged\]/,
-    });
+    const damaged = await cluster.cli('restore', file, '--data-dir', join(folder, 'other'));
+    t.match(withoutProgress(damaged), { code: 1, stderr: /^error \[backupDamaged\]/ });
     t.notOk(existsSync(join(folder, 'other')), 'nothing was changed');
   });
 

@@ -90,7 +90,13 @@ function startWorker(t: Test, uid: number, args: string[]): string {
 const POSTGRES = '/usr/lib/postgresql/15/bin';
 const NO_POSTGRES =
   !existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed";
+/**
+ * A killed PostgreSQL leaves its process id in two lock files. In the next container, the first health
+ * check can get that same id. PostgreSQL would then take the check for another server, and exit. The
+ * script can safely remove both files, because only one container at a time writes to the volume.
+ */
 const DATABASE = `[ -d /data/pg ] || initdb -N -A trust -U shop -D /data/pg
+rm -f /data/pg/postmaster.pid /data/.s.PGSQL.5432.lock
 exec postgres -D /data/pg -h 127.0.0.1 -k /data -F -c ssl=on -c ssl_cert_file=/cert -c ssl_key_file=$KEY`;
 
 /** A real PostgreSQL refuses a key that others can read, and accepts one that has a mode and an owner. */
@@ -136,15 +142,27 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
       t.equal(code, 0, stderr);
       t.same(stat(target, '/data/script'), ['600 1000:1000', '755 7:8']);
     }
-    const crashed = findContainer();
-    engine.docker('kill', crashed);
-    await waitFor('a restart', () => ![crashed, ''].includes(findContainer()));
+    const getService = () => cluster.client.services.get(id);
+    const before = await getService();
+    engine.docker('kill', findContainer());
+    let service = before;
+    await waitFor(
+      'a healthy instance after the crash',
+      async () => {
+        service = await getService();
+        return service.failureCount > before.failureCount && service.counts.healthy === 1;
+      },
+      () => JSON.stringify(service.failures),
+    );
+    t.equal(service.failureCount, before.failureCount + 1, 'the first restart accepts the key');
     t.same(stat('/data/keys/tls.key'), ['600 1000:1000']);
     const serving = findContainer();
     t.match(await apply('/key', 'owner: wroker'), { code: 1, stderr: /has no user wroker/ });
     t.equal(findContainer(), serving, 'a misspelt owner does not stop the old instance');
     await cluster.client.services.delete(id);
-    await waitFor('its end', async () => (await cluster.client.services.list()).length === 0);
+    await waitFor(`the end of ${id}`, async () =>
+      (await cluster.client.services.list()).every((each) => each.id !== id),
+    );
   });
 }
 

@@ -13,8 +13,9 @@ import { temporary, waitFor } from '../cluster.js';
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;
 const INTERRUPTED = { state: 'released', result: { error: /engine was stopped or restarted/ } };
+/** The reason names no engine, because REQUIRED_TOOLS would take that name for a missing program. */
 const ON_DOCKER = {
-  skip: ENGINE === 'docker' ? false : 'only Docker stops containers',
+  skip: ENGINE === 'docker' ? false : 'it runs with the other TEST_ENGINE',
   timeout: 0,
 };
 

@@ -73,6 +73,18 @@ async function curl(path: string, body?: unknown): Promise<any> {
   const request = body === undefined ? {} : { method: 'POST', headers, body: JSON.stringify(body) };
   return (await fetch(`${cluster.addressOf(cluster.follower)}/v1${path}`, request)).json();
 }
+
+/** Follows the cursor, because a page ends after 40 ms of searching, even if it has found nothing. */
+async function listTasks(query: string): Promise<unknown[]> {
+  let page = await curl(`/tasks?${query}`);
+  const tasks = [...page.tasks];
+  while (page.cursor !== null) {
+    page = await curl(`/tasks?${query}&cursor=${encodeURIComponent(page.cursor)}`);
+    tasks.push(...page.tasks);
+  }
+  return tasks;
+}
+
 const runOf = (fields: object, name = 'echo') => ({ type: 'handler', name, ...fields }) as const;
 
 t.test('large values and bytes reach handlers, callers and dependents', async (t) => {
@@ -266,8 +278,8 @@ t.test('an input that is not what it declares fails its task, and nothing else',
     t.throws(() => (task.run as { input: unknown }).input, { code: 'invalidPayload' });
     t.match((await curl(`/tasks/${body.id}`)).run, { input: null, payloadError: reason });
   }
-  t.equal((await curl('/tasks?group=lies')).tasks.length, LIES.length);
-  t.same((await curl('/tasks?group=lies&text=row')).tasks, []);
+  t.equal((await listTasks('group=lies')).length, LIES.length);
+  t.same(await listTasks('group=lies&text=row'), []);
   t.equal((await curl('/failures')).code, undefined);
   const deep = describe('['.repeat(100_000) + ']'.repeat(100_000));
   await curl('/tasks', { id: 'deep', run: runOf({ payload: deep }) });
@@ -310,7 +322,7 @@ t.test('a result that is not what it declares is the error of its reader', async
   await untyped.submit('remote', LARGE, { id: 'assigned' });
   await until(() => /"taskId":"assigned".*\n/.test(lines), 'it is assigned');
   t.ok(lines.includes(`"input":${TEXT}`), 'a worker that speaks JSON gets the plain input');
-  const { tasks } = await curl('/tasks?state=succeeded&handler=remote&text=row 499');
+  const tasks = await listTasks('state=succeeded&handler=remote&text=row 499');
   t.match(tasks, [{ id: 'plain' }]);
   await t.rejects(client.run('gather', null, { dependsOn: ['r0'] }), {
     message: /the value cannot be read/,

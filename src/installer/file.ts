@@ -89,7 +89,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   });
   root.allowKeys(['package', 'node', 'prepare', 'settings', 'backups', 'machines']);
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
-  const source = root.require('package', 'the file of a release, such as ./quorate-0.8.0.tgz');
+  const source = root.require('package', 'the file of a release, such as ./quorate-0.9.0.tgz');
   const shared = root.get('settings');
   shared?.allowKeys(known.agent);
   const list = root.require('machines', 'a map from the name of each machine to its address');

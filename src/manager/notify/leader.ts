@@ -1,7 +1,13 @@
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Alert } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import type { Channel, ChannelTarget, Delivery, Problem } from '../../model/channel.js';
+import {
+  type Channel,
+  type ChannelTarget,
+  type Delivery,
+  type Problem,
+  selectStorableProblems,
+} from '../../model/channel.js';
 import { toWallTime } from '../../model/dates.js';
 import { nodeId } from '../../model/ids.js';
 import { isRollingOut } from '../../model/service.js';
@@ -118,7 +124,7 @@ export class LeaderNotifier {
     const line = {
       revision,
       outbox,
-      stored: summarize(outbox),
+      stored: summarize(problems, lastDelivery),
       isStoring: false,
       heartbeatAt: Number.NEGATIVE_INFINITY,
       isBeating: false,
@@ -170,10 +176,12 @@ export class LeaderNotifier {
   /** If the commit fails, the next tick tries again. Sending never waits for a commit. */
   async #store(id: string, line: Line): Promise<void> {
     const { replica } = this.#context.sources;
-    const summary = summarize(line.outbox);
+    const { courier } = line.outbox;
+    const problems = selectStorableProblems(line.outbox.problems, replica.state.version);
+    const summary = summarize(problems, courier.last);
     const isCurrent = this.#lines.get(id) === line && replica.leadership === this.leadership;
     if (summary === line.stored || line.isStoring || !isCurrent) return;
-    const { problems, courier } = line.outbox;
+
     const { revision } = line;
     const command = {
       type: 'recordChannel',
@@ -197,7 +205,7 @@ export const hasTarget = (channel: Channel): channel is Channel & { target: Chan
 const estimateBytes = (problems: readonly Problem[]): number =>
   problems.reduce((sum, { alert }) => sum + 400 + alert.text.length, 256);
 
-const summarize = ({ problems, courier: { last } }: Outbox): string =>
+const summarize = (problems: readonly Problem[], last: Delivery | null): string =>
   summarizeProblems(problems) + JSON.stringify([last?.error, last?.retryAt]);
 
 /** The alert about a dead node also ends when the node is removed, which happens by itself after a day. */

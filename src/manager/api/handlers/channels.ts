@@ -1,5 +1,12 @@
-import type { Channel, ChannelTarget, Delivery } from '../../../model/channel.js';
-import { hasRule, RULES } from '../../../model/versions.js';
+import { ALERT_KINDS } from '../../../model/alert-kinds.js';
+import {
+  type Channel,
+  type ChannelSettings,
+  type ChannelTarget,
+  type Delivery,
+  FORMAT_VERSIONS,
+} from '../../../model/channel.js';
+import { type ClusterVersion, hasRule, RULES } from '../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
   ChannelDefinition,
@@ -61,12 +68,12 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
         );
       const both = include.find((code) => exclude.includes(code));
       if (both !== undefined) throw fieldError(['exclude'], `${both} is also included`);
+
+      const settings = { name, format, include, exclude };
       await requireChannels();
-      const command = {
-        type: 'putChannel',
-        settings: { name, format, include, exclude },
-        target,
-      } as const;
+      requireStorableNames(settings, replica.state.version);
+
+      const command = { type: 'putChannel', settings, target } as const;
       await proposeOrThrow(
         replica,
         command,
@@ -105,6 +112,22 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
       return { mutedUntil: until };
     },
   });
+}
+
+/** Throws `upgradeUnfinished` if a manager of the previous release would not know the format or a code. */
+function requireStorableNames(
+  { format, include, exclude }: ChannelSettings,
+  version: ClusterVersion,
+): void {
+  const formatGate = { option: `the format ${format}`, version: FORMAT_VERSIONS[format].since };
+  const codeGates = [...include, ...exclude].map((code) => ({
+    option: `the alert code ${code}`,
+    version: ALERT_KINDS[code].since,
+  }));
+
+  const tooEarly = [formatGate, ...codeGates].find((gate) => gate.version > version.number);
+  if (tooEarly !== undefined)
+    throw new QuorateError('upgradeUnfinished', formatTooEarly(tooEarly, version));
 }
 
 const toDeliveryView = ({ at, status, error }: Delivery): DeliveryView => ({

@@ -1,0 +1,63 @@
+/**
+ * Records contain names that the code looks up in tables or switches. If a release writes a new name
+ * before its cluster version has taken effect, the previous release will fail after a rollback. These
+ * tests fail when a name is added, to remind you that the name needs a gate.
+ */
+import { ROLES } from '../../../src/model/access.js';
+import { ALERT_KINDS } from '../../../src/model/alert-kinds.js';
+import { FORMAT_VERSIONS } from '../../../src/model/channel.js';
+import { APPENDED_KINDS } from '../../../src/model/history.js';
+import { TASK_KINDS } from '../../../src/model/kind.js';
+import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/model.js';
+import { RUN_OUTCOMES } from '../../../src/model/schedule.js';
+import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.js';
+import type { Rule } from '../../../src/model/versions.js';
+import { VOLUME_CONTENTS } from '../../../src/model/volume-backup.js';
+import t from '../../exact-tap.js';
+
+interface StoredNames {
+  readonly list: readonly string[];
+  /** The names that release 0.8.0 knows. Never change this text. */
+  readonly version5: string;
+  /** Each later name, with the rule that keeps the name out of the log during an upgrade. */
+  readonly later?: Readonly<Record<string, Rule>>;
+}
+
+const STORED_NAMES: readonly StoredNames[] = [
+  { list: ROLES, version5: 'metrics read submit execute operate admin worker manager' },
+  { list: APPENDED_KINDS, version5: 'begin step failure backoff sleep wait children note' },
+  { list: TASK_KINDS, version5: 'job workflow instance rollout backup' },
+  {
+    list: CONDITIONS,
+    version5: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
+  },
+  { list: TASK_STATES, version5: 'pending assigned running succeeded failed cancelled' },
+  {
+    list: ATTEMPT_OUTCOMES,
+    version5:
+      'succeeded failed timedOut cancelled released postponed suspended skipped rejected lost',
+  },
+  {
+    list: RUN_OUTCOMES,
+    version5: 'succeeded failed cancelled overlap paused missed expired rejected changed',
+  },
+  { list: HEALTH_STATES, version5: 'waiting starting healthy unhealthy restarting stopping' },
+  { list: ROLLOUT_STATES, version5: 'progressing complete rollingBack rolledBack failed' },
+  { list: VOLUME_CONTENTS, version5: 'tar.gz dump.gz' },
+];
+
+t.test('each stored name is known to 0.8.0, or has a rule', async (t) => {
+  for (const { list, version5, later = {} } of STORED_NAMES)
+    t.same(
+      list.filter((name) => !(name in later)),
+      version5.split(' '),
+    );
+});
+
+t.test('no new alert code or format claims to be known to 0.8.0', async (t) => {
+  const countOld = (table: Record<string, { since: number }>): number =>
+    Object.values(table).filter(({ since }) => since <= 5).length;
+
+  t.equal(countOld(ALERT_KINDS), 54);
+  t.equal(countOld(FORMAT_VERSIONS), 5);
+});

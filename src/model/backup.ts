@@ -66,6 +66,12 @@ export interface BackupRef extends BackupName {
   readonly bytes: number | null;
 }
 
+/** Short hashes of a volume's `dump` and `restore` (backups/fingerprints.ts). */
+export interface CommandFingerprints {
+  readonly dump: string;
+  readonly restore: string;
+}
+
 /** The small object that is written after the data. A backup exists only if it has a manifest. */
 export interface BackupManifest extends BackupName {
   readonly format: 1;
@@ -73,6 +79,8 @@ export interface BackupManifest extends BackupName {
   readonly content: string;
   /** Only for a volume: the size of its archive or dump before the compression. */
   readonly plainBytes?: number;
+  /** Only for a dump, and only since 0.9.0: the commands that the volume declared at that time. */
+  readonly fingerprints?: CommandFingerprints;
   /** The size and the SHA-256 (in hex) of the encrypted data. */
   readonly bytes: number;
   readonly sha256: string;

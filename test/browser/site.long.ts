@@ -22,7 +22,6 @@ const TYPES: Record<string, string> = {
 };
 const SEARCHES = {
   retry: 'guides/attempts',
-  // Both guides are right: backup.md and backup-store.md.
   backup: 'operations/backup',
   cron: 'guides/schedules',
   Traefik: 'guides/load-balancing',

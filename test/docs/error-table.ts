@@ -214,7 +214,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storeNotSet: [
     'api',
     'The cluster has no store for backups, or a restore without the recovery key has left the store without credentials',
-    'Set the store with `quorate backup store set`, as [backup-store.md](../operations/backup-store.md) describes',
+    'Set the store with `quorate backup store set`, as [backup.md](../operations/backup.md#back-up-the-cluster) describes',
   ],
   storeUnreachable: [
     'api',
@@ -481,7 +481,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [runbook.md](../operations/runbook.md#quoratemanagerdown) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [backup.md](../operations/backup.md#salvage-a-damaged-directory) describes',
+    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [runbook.md](../operations/runbook.md#quoratemanagerdown) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore.md](../operations/restore.md#salvage-a-damaged-directory) describes',
   ],
   snapshotDamaged: [
     'startup',
@@ -541,7 +541,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   clusterRunning: [
     'startup',
     '`restore --take-over` or `recover` would replace a cluster that still has a quorum',
-    'Stop the managers of the running cluster first. If you only want to practise a restore, run a [drill](../operations/backup.md#drills)',
+    'Stop the managers of the running cluster first. If you only want to practise a restore, run a [drill](../operations/restore.md#rehearse-by-hand)',
   ],
   planRefused: [
     'cli',

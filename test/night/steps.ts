@@ -183,7 +183,7 @@ async function loseEverything(t: Test, shop: Shop): Promise<Figures> {
 
   const startMs = performance.now();
   // The command asks whether the old cluster is off for good, because its last backup is recent.
-  for (const command of getRestoreCommands('Restore')) await shop.type(`${command} --yes`);
+  for (const command of getRestoreCommands('Run the restore')) await shop.type(`${command} --yes`);
   await Promise.all([shop.pointDomain(), shop.pullTraefik(), shop.installRelease()]);
   for (const command of getRestoreCommands('Before you resume')) await shop.type(command);
   const recoveredMs = await shop.waitForOrders();

@@ -34,7 +34,7 @@ const STORE_WAIT = '15s';
 const POLL_WAIT = '10s';
 
 /**
- * `client.backups`: the backups in an S3-compatible store (docs/operations/backup-store.md). Every call
+ * `client.backups`: the backups in an S3-compatible store (docs/operations/backup.md). Every call
  * except `getStore` needs the role admin. A call that asks the store can throw a QuorateError with
  * the code storeNotSet, storeUnreachable, storeAccessDenied or storeMisconfigured.
  */

@@ -1,4 +1,8 @@
-/** Runs the commands of docs/operations/backup-store.md on a cluster that has no recovery key yet. */
+/**
+ * Runs the commands for a store in docs/operations/backup.md and docs/operations/restore.md, on a
+ * cluster that has no recovery key yet. page-commands.test.ts lists the headings that it leaves to
+ * this file, and fails if any other block of those pages is not run.
+ */
 import { BUCKET, skipWithout, startStore } from '../../backups/stores.js';
 import t from '../../exact-tap.js';
 import { TestCluster } from '../cluster.js';
@@ -14,11 +18,10 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
   const terminal = new Terminal(t, { ...env, QUORATE_MANAGERS: cluster.local.addresses.join() });
   const blocks = BLOCKS.filter(
-    ({ page, language }) => page === 'docs/operations/backup-store.md' && language === 'sh',
+    ({ page, language }) =>
+      /^docs\/operations\/(backup|restore)\.md$/.test(page) && language === 'sh',
   );
-  const unused = new Set(blocks.map(({ heading }) => heading));
   const follow = async (heading: string): Promise<string> => {
-    unused.delete(heading);
     let output = '';
     for (const { text } of blocks.filter((block) => block.heading === heading))
       for (const line of text.trim().split('\n'))
@@ -43,5 +46,4 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
     await follow('Restore from the store'),
     /It holds 1 task not finished.*begins when its manager starts/s,
   );
-  t.same([...unused], []);
 });

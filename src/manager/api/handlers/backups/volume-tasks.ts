@@ -5,6 +5,7 @@
  * repeated, also with another leader.
  */
 
+import { toFingerprints } from '../../../../backups/fingerprints.js';
 import { toRecipient } from '../../../../backups/keys.js';
 import { createBackupName, toKey } from '../../../../backups/layout.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
@@ -182,7 +183,14 @@ class Steps {
     const createdBy = this.#task.status.nodeId ?? '';
     await this.#withStore(async (store) => {
       await store.completeUpload(toKey(name, 'age'), uploadId, etags, data.bytes);
-      await writeManifest(store, { format: 1, ...name, ...data, createdBy, version });
+      await writeManifest(store, {
+        format: 1,
+        ...name,
+        ...data,
+        ...(policy.commands && { fingerprints: toFingerprints(policy.commands) }),
+        createdBy,
+        version,
+      });
     });
     const { id, createdAt, source } = name;
     const hasCurrentKey = data.recipient === toRecipient(replica.state.access.recoveryKey ?? '');

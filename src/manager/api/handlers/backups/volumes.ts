@@ -8,6 +8,7 @@ import {
 } from '../../../../backups/catalog.js';
 import { readHeader } from '../../../../backups/download.js';
 import { backupDamaged } from '../../../../backups/errors.js';
+import { hasCommandChanged } from '../../../../backups/fingerprints.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import {
@@ -343,5 +344,14 @@ async function readSource(state: ClusterState, store: ObjectStore, name: string,
     throw cannotRestore(
       `the backup of ${name} is a dump, and the cluster does not know how to load it. First apply the file that declares the volume's service and its restore command`,
     );
-  return { backup, content, plainBytes: manifest?.plainBytes ?? 0 };
+
+  const hasChanged = (field: 'dump' | 'restore'): boolean =>
+    manifest !== null && !!commands && hasCommandChanged(manifest, commands, field);
+  return {
+    backup,
+    content,
+    plainBytes: manifest?.plainBytes ?? 0,
+    hasDumpChanged: hasChanged('dump'),
+    hasRestoreChanged: hasChanged('restore'),
+  };
 }

@@ -1,4 +1,4 @@
-/* The section `volumes` of a file (docs/guides/volumes.md#back-up-a-volume). */
+/* The section `volumes` of a file (docs/operations/backup.md#back-up-a-volume). */
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { isSame } from '../../../../cluster/queries/services.js';
 import { listServicesOn, listWrittenBy } from '../../../../cluster/queries/volume-backups.js';

@@ -22,6 +22,7 @@ import { checkJsonInput } from './check-input.js';
 import { checkOptions } from './check-options.js';
 import { TasksRejectedError, toErrorCode, toRejectedResult, withTaskId } from './errors.js';
 import { type EventOptions, follow } from './events.js';
+import { Followers } from './followers.js';
 import type { AnyRun, ByHandler, TaskWithId, WithDates } from './handler-types.js';
 import { getSuccessor } from './join.js';
 import { createList, type List } from './list.js';
@@ -109,6 +110,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   protected readonly caller: Caller;
   readonly #batcher: SubmitBatcher;
   readonly #waiter: TaskWaiter;
+  readonly #followers: Followers;
 
   /**
    * If `waitsEndInOutage` is set, a wait throws like any other call when no manager has responded
@@ -134,6 +136,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.timeoutMs = caller.timeoutMs;
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
     this.#waiter = new TaskWaiter(caller, waitsEndInOutage);
+    this.#followers = new Followers(caller.context.clock);
   }
 
   /**
@@ -310,7 +313,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         { params: { id }, query },
         { ...this.caller.limitsFor(query.wait), ...(signal && { signal }) },
       );
-    return readLog(fetchPage, options, this.caller.context.clock);
+    return readLog(fetchPage, options, this.caller.context.clock, this.#followers);
   }
 
   /**

@@ -2,6 +2,7 @@ import { QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';
 import type { LogOffset, LogPage } from '../protocol/schemas/logs.js';
 import { type Clock, sleep } from '../shared/clock.js';
+import type { Followers } from './followers.js';
 import { splitByStream, splitByTime } from './output.js';
 
 export type { LogOffset };
@@ -73,28 +74,32 @@ function toMilliseconds(since: Date | number): number {
   );
 }
 
+/** Only the first page needs the leader, to find the latest attempt. */
+function toStartQuery(position: LogOffset | null, last: number | undefined): QueryOf<'getLog'> {
+  if (position !== null) return { ...position, consistency: 'stale' };
+  return last === undefined ? {} : { from: -last };
+}
+
 /** `fetchPage` gets a page from any manager. */
 export async function* readLog(
   fetchPage: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
   { follow = false, after, last, since, timestamps = false, signal }: LogOptions,
   clock: Clock,
+  followers: Followers,
 ): AsyncGenerator<LogChunk, void, undefined> {
   let position = after ?? null;
   let reported: string | null = null;
   let filter = since === undefined ? null : { since: toMilliseconds(since) };
   for (;;) {
     signal?.throwIfAborted();
-    // Only the first page needs the leader, to find the latest attempt.
-    const query = {
-      ...(position === null
-        ? last === undefined
-          ? {}
-          : { from: -last }
-        : { ...position, consistency: 'stale' as const }),
-      ...filter,
-      ...(follow ? { wait: WAIT_MS } : {}),
-    };
-    const page = await fetchPage(query, signal);
+
+    const query: QueryOf<'getLog'> = { ...toStartQuery(position, last), ...filter };
+    const request = (mayWait: boolean) =>
+      fetchPage(mayWait ? { ...query, wait: WAIT_MS } : query, signal);
+    const hasMoved = ({ next }: LogPage): boolean =>
+      next === null || next.epoch !== position?.epoch || next.from !== position.from;
+    const page = await (follow ? followers.poll(request, hasMoved, signal) : request(false));
+
     const { attempt, epoch, nodeId, continues, missing, next } = page;
     const source = { attempt, epoch, nodeId, ...(continues && { continues }) };
     let { from } = page;
@@ -108,6 +113,7 @@ export async function* readLog(
         next: position ?? { epoch, from: 0 },
       };
     reported = missing;
+
     let skipped =
       epoch === position?.epoch
         ? from - position.from
@@ -128,8 +134,9 @@ export async function* readLog(
       };
       skipped = 0;
     }
+
     if (next === null) return;
-    const isSame = next.epoch === position?.epoch && next.from === position.from;
+    const isSame = !hasMoved(page);
     if (isSame && !follow) return;
     if (isSame && missing !== null) await sleep(clock, RETRY_MS);
     position = next;

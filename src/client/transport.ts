@@ -28,7 +28,7 @@ export interface HttpTransportOptions {
   readonly maxConnections?: number;
   /**
    * The most connections to each manager for long polls (`wait`). They have their own limit so that
-   * they cannot block short calls (default 256).
+   * they cannot block short calls (default 256). The readers of logs have as many connections again.
    */
   readonly maxPollConnections?: number;
   /** Such as `'2s'`, or milliseconds. Default: 2 s, and then 9 s for the TLS handshake. */
@@ -281,25 +281,30 @@ export class HttpTransport implements Transport {
     let pool = this.#pools.get(key);
     if (pool === undefined) {
       const { maxConnections = 128, maxPollConnections = 256 } = this.#options;
-      pool = new ConnectionPool(
-        address,
-        { short: maxConnections, worker: maxConnections, poll: maxPollConnections, stream: null }[
-          kind
-        ],
-        this.#options,
-        kind === 'short' || kind === 'worker',
-      );
+      const limits = {
+        short: maxConnections,
+        worker: maxConnections,
+        poll: maxPollConnections,
+        reader: maxPollConnections,
+        stream: null,
+      };
+      const hasShortCalls = kind === 'short' || kind === 'worker';
+      pool = new ConnectionPool(address, limits[kind], this.#options, hasShortCalls);
       this.#pools.set(key, pool);
     }
     return pool;
   }
 }
 
-type PoolKind = 'short' | 'worker' | 'poll' | 'stream';
+type PoolKind = 'short' | 'worker' | 'poll' | 'reader' | 'stream';
+
+/** A client may follow the output of hundreds of tasks, which must not delay its other calls. */
+const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog']);
 
 /** The reports that a follower forwards must not wait behind forwarded submits. */
 function getPoolKind(name: RouteName, query: unknown): PoolKind {
   if ((routes[name] as Route).role === 'worker') return 'worker';
+  if (READER_ROUTES.has(name)) return 'reader';
   return (query as { readonly wait?: number }).wait === undefined ? 'short' : 'poll';
 }
 

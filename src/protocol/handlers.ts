@@ -325,7 +325,7 @@ export type AsJson<Value> = 0 extends 1 & Value
           : Value extends Opaque
             ? Record<string, never>
             : Value extends readonly unknown[]
-              ? { [At in keyof Value]: AsJson<Value[At]> }
+              ? ArrayAsJson<Value>
               : Value extends object
                 ? {
                     [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
@@ -333,6 +333,23 @@ export type AsJson<Value> = 0 extends 1 & Value
                       | Extract<Value[Key], undefined>;
                   }
                 : never;
+
+/**
+ * The compiler expands a mapped array type at once, which never ends for a recursive type such as
+ * `type Json = string | Json[]`. It expands `Item[]` only on demand, so only tuples are mapped.
+ */
+type ArrayAsJson<List extends readonly unknown[]> =
+  IsTuple<List> extends true
+    ? { [At in keyof List]: AsJson<List[At]> }
+    : List extends unknown[]
+      ? AsJson<List[number]>[]
+      : readonly AsJson<List[number]>[];
+/** A tuple has a first element, a last element or a fixed length. */
+type IsTuple<List extends readonly unknown[]> = '0' extends keyof List
+  ? true
+  : List extends readonly [] | readonly [...unknown[], unknown]
+    ? true
+    : false;
 
 /** A handler's schema rejected an input. The task fails unless another worker accepts it. */
 export class InvalidInputError extends Error {

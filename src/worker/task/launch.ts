@@ -106,7 +106,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   if (mask !== null) output.mask(mask);
   return {
     progress: (fraction, message, data) => {
-      if (attempt.reason === null)
+      if (attempt.reason !== 'superseded')
         outbox.running(taskId, epoch, {
           fraction,
           message: message === null ? null : (mask?.text(message) ?? message),

@@ -16,7 +16,7 @@ import type { MonotonicTime } from '../../model/time.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { ConnectionPort } from '../connection/port.js';
 import type { Attempt } from './attempt.js';
-import type { Outbox, OutcomeItem } from './reports.js';
+import type { Outbox, OutcomeItem, PendingReport } from './reports.js';
 
 /** After an attempt has waited in vain, the worker asks for no prefetched tasks for this long. */
 const COOLDOWN_MS = 1000;
@@ -45,8 +45,8 @@ export class PrefetchedAttempts {
   readonly #queued = new Set<Attempt>();
   #timer: Timer | null = null;
   #isAdmissionDue = false;
-  /** The successes since the last report that the connection does not have yet. */
-  #successes: OutcomeItem[] = [];
+  /** The successes since the last report that the connection does not have yet, with their progress. */
+  #successes: PendingReport[] = [];
   /**
    * The epoch of the last attempt that has put its queue or group on hold, or has waited in vain. New
    * attempts are refused until the cluster has acknowledged its outcome.
@@ -137,13 +137,17 @@ export class PrefetchedAttempts {
       this.handBackAll();
     }
     if (item.state !== 'succeeded' || assignment.run.type !== 'handler') return;
+
     const { name } = assignment.run;
     const ranMs = Math.min(MAX_RUN_MS, this.#options.clock.nowMs() - startedAt);
     this.#runMs.set(name, Math.max(ranMs, DECAY * (this.#runMs.get(name) ?? 0)));
     this.#succeeded.add(name);
+
     // The success of an attempt with a history or volumes must not overtake what it has written.
-    if (history === null && assignment.volumes === undefined && bytes <= MAX_KEPT_BYTES)
-      this.#successes.push(item);
+    if (history !== null || assignment.volumes !== undefined || bytes > MAX_KEPT_BYTES) return;
+    const lastProgress = this.#options.outbox.findProgress(item.epoch);
+    if (lastProgress !== null) this.#successes.push(lastProgress);
+    this.#successes.push(item);
   }
 
   /** Returns the run times for the report that is being sent, or null if there are none. */

@@ -9,7 +9,7 @@ import { createOutcome, toReportedResult } from '../executors/executor.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempts } from './attempts.js';
 import type { FinishedEpochs } from './reconcile.js';
-import type { Outbox, PendingReport } from './reports.js';
+import { isProgress, type Outbox, type PendingReport } from './reports.js';
 
 /** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
 export interface ReportSenderOptions {
@@ -189,6 +189,13 @@ export class ReportSender {
     if (item === undefined) return;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
+
+    // The outcome of the attempt may be waiting behind this progress, and must still be sent.
+    if (isProgress(item)) {
+      outbox.dropProgress(epoch);
+      return;
+    }
+
     const error = `the report of this attempt was rejected: ${detail}`.slice(0, 1000);
     if (item.state === 'running' && item.write !== undefined) {
       // Only managers validate the options of children.

@@ -21,17 +21,26 @@ interface Entry {
 }
 
 const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
+export const isProgress = (item: PendingReport): boolean =>
+  item.state === 'running' && item.progress != null;
 const RUNNING_BYTES = 150;
 
 /**
- * The reports that the cluster still needs: the latest item of each attempt, and its writes. The outcome of an
- * attempt stays here until a leader has acknowledged it, also over a failover. PERF: a few map
- * operations per task.
+ * An item replaces the unsent item with the same key. The key for the state of an attempt is its
+ * epoch. Progress has a separate key, because the outcome would otherwise replace the last progress.
+ */
+type Key = number | string;
+const toProgressKey = (epoch: number): Key => `progress ${epoch}`;
+
+/**
+ * The reports that the cluster still needs: the latest state and progress of each attempt, and its
+ * writes. The outcome of an attempt stays here until a leader has acknowledged it, also over a
+ * failover. PERF: a few map operations per task.
  */
 export class Outbox {
   /** Called for each new item. One that is not urgent can wait for the next report. */
   onItem: (urgent: boolean) => void = () => {};
-  #pending = new TransientMap<number, Entry>();
+  #pending = new TransientMap<Key, Entry>();
   /** Sent and not acknowledged yet. */
   #inFlight: Entry[] = [];
   /** Outcomes that were not acknowledged yet, pending or in flight. */
@@ -60,13 +69,24 @@ export class Outbox {
     }));
   }
 
+  /** Reports that an attempt has started, or reports its progress. */
   running(taskId: string, epoch: number, progress: Progress | null): void {
     if (this.#outcomes.has(epoch)) return;
-    this.#pending.set(epoch, {
+
+    this.#pending.set(progress === null ? epoch : toProgressKey(epoch), {
       item: { taskId, epoch, state: 'running', progress },
       bytes: RUNNING_BYTES + (progress === null ? 0 : JSON.stringify(progress).length),
     });
     this.onItem(progress === null);
+  }
+
+  /** Returns the report of an attempt's progress if that report has not been sent yet, or null. */
+  findProgress(epoch: number): PendingReport | null {
+    return this.#pending.get(toProgressKey(epoch))?.item ?? null;
+  }
+
+  dropProgress(epoch: number): void {
+    this.#pending.delete(toProgressKey(epoch));
   }
 
   /** Reports the health of a service's instance. `onAccepted` is dropped if a newer item replaces it. */
@@ -102,29 +122,18 @@ export class Outbox {
     this.onItem(true);
   }
 
-  /** Replaces any earlier item of this attempt. `bytes` is its approximate size as JSON. */
+  /** Replaces any earlier state of this attempt. `bytes` is the approximate size as JSON. */
   end(
     item: OutcomeItem,
     bytes: number,
     onDecided = this.#outcomes.get(item.epoch)?.onDecided ?? null,
   ): void {
     const entry = { item, bytes, onDecided };
-    if (item.suspend !== undefined) this.#keepProgress(item.epoch);
+    // The cluster ignores progress that arrives after the outcome, so the outcome goes to the back.
+    if (this.findProgress(item.epoch) !== null) this.#pending.delete(item.epoch);
     this.#pending.set(item.epoch, entry);
     this.#outcomes.set(item.epoch, entry);
     this.onItem(true);
-  }
-
-  /** A suspended task keeps its progress, so an unsent one goes before the outcome. */
-  #keepProgress(epoch: number): void {
-    const hasProgress = ({ item }: Entry): boolean =>
-      item.epoch === epoch && item.state === 'running' && item.progress != null;
-    const pending = this.#pending.get(epoch);
-    const last = pending && hasProgress(pending) ? pending : this.#inFlight.find(hasProgress);
-    if (last === undefined) return;
-    const key = --this.#lastWriteKey;
-    this.#pending.delete(epoch);
-    this.#pending.set(key, { ...last, write: { key, resolve: () => {} } });
   }
 
   /** Removes the items of an attempt that does not count any more. Its write gets `result`. */
@@ -136,6 +145,7 @@ export class Outbox {
       this.#pending.delete(key);
     }
     this.#pending.delete(epoch);
+    this.dropProgress(epoch);
     this.#outcomes.delete(epoch);
     this.#wakeIfDrained();
   }
@@ -144,12 +154,12 @@ export class Outbox {
   take(maxItems: number, maxBytes: number): PendingReport[] {
     const items: PendingReport[] = [];
     let bytes = 0;
-    for (const [epoch, entry] of this.#pending) {
+    for (const [key, entry] of this.#pending) {
       bytes += entry.bytes;
       if (items.length > 0 && (items.length >= maxItems || bytes > maxBytes)) break;
       items.push(entry.item);
       this.#inFlight.push(entry);
-      this.#pending.delete(epoch);
+      this.#pending.delete(key);
     }
     return items;
   }
@@ -170,21 +180,25 @@ export class Outbox {
   /** Moves the items in flight to the front of the queue, unless newer ones replace them. */
   requeue(): void {
     if (this.#inFlight.length === 0) return;
-    const requeued = new TransientMap<number, Entry>();
+
+    const requeued = new TransientMap<Key, Entry>();
     for (const entry of this.#inFlight) {
       const { item, write } = entry;
       if (write !== undefined) requeued.set(write.key, entry);
-      else if (
-        isOutcome(item)
-          ? this.#outcomes.get(item.epoch) === entry
-          : !this.#pending.has(item.epoch) && !this.#outcomes.has(item.epoch)
-      )
-        requeued.set(item.epoch, entry);
+      else if (isProgress(item)) requeued.set(toProgressKey(item.epoch), entry);
+      else if (!this.#isReplaced(entry)) requeued.set(item.epoch, entry);
     }
-    for (const [epoch, entry] of this.#pending) requeued.set(epoch, entry);
+    for (const [key, entry] of this.#pending) requeued.set(key, entry);
+
     this.#pending = requeued;
     this.#inFlight = [];
     this.#wakeIfDrained();
+  }
+
+  #isReplaced(entry: Entry): boolean {
+    const { epoch } = entry.item;
+    if (isOutcome(entry.item)) return this.#outcomes.get(epoch) !== entry;
+    return this.#pending.has(epoch) || this.#outcomes.has(epoch);
   }
 
   /** Resolves when every outcome has been acknowledged. */

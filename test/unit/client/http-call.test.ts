@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
+import { QuorateClient } from '../../../src/client/quorate-client.js';
 import { encodeTarget } from '../../../src/client/request.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
@@ -646,3 +647,41 @@ t.test('a manager whose handshake is late gets no further connections', async (t
   t.equal(handshakes, 1);
   await clock.advance(10_000);
 });
+
+/** Task `done` has finished. All other tasks are quiet, and a long poll for their logs never ends. */
+async function serveQuietLogs(t: Test) {
+  const readers = new Set<string>();
+  const { address } = await listen(t, ({ url = '' }, response) => {
+    const { pathname, searchParams } = new URL(url, 'http://manager');
+    const page = { epoch: 1, from: 0, outputSegments: [], outputBase64: null, missing: null };
+
+    if (pathname.includes('/done'))
+      json(response, 200, { ...page, state: 'succeeded', output: 'bye', next: null });
+    else if (pathname.includes('/quiet')) {
+      readers.add(pathname);
+      if (!searchParams.has('wait'))
+        json(response, 200, { ...page, output: '', next: { epoch: 1, from: 0 } });
+    } else json(response, 404, problem('routeNotFound', 'not served'));
+  });
+  return { address, readers };
+}
+
+for (const [count, limits] of [
+  [300, {}],
+  [2, { maxPollConnections: 2 }],
+] as const)
+  t.test(`following ${count} quiet logs does not delay the other calls of a client`, async (t) => {
+    const { address, readers } = await serveQuietLogs(t);
+    // This clock stands still, so no poll can make room by timing out.
+    const clock = new ManualClock();
+    const transport = open(t, { ...limits, clock });
+    const client = new QuorateClient({ managers: [address], transport, clock });
+    t.teardown(() => client.close());
+    const follow = (id: string) => client.logs(id, { follow: true }).next();
+
+    for (let index = 0; index < count; index++) follow(`quiet-${index}`).catch(() => {});
+    await condition('all logs are followed', () => readers.size === count);
+
+    t.match(await client.getTask('done', { wait: '20s' }), { state: 'succeeded' });
+    if (count === 300) t.equal(String((await follow('done')).value?.bytes), 'bye');
+  });

@@ -14,6 +14,7 @@ import { packageRoot } from '../../support/package-root.js';
  */
 const SNIPPETS = `
 import { defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
+import type { UIMessage } from 'ai';
 import * as v from 'valibot';
 import { z } from 'zod';
 
@@ -108,6 +109,32 @@ await odd.submit('big', { list: [1n] }); // TS2322
 await odd.submit('parsed', '2030-01-01T00:00:00Z', { runAt: new Date(), deadline: new Date() });
 await odd.submit('tree', {} as Tree);
 await odd.submit('json', { a: [1] });
+
+type Json = string | Json[] | { [key: string]: Json };
+type FrozenJson = string | readonly FrozenJson[] | { readonly [key: string]: FrozenJson };
+const anyJson = z.json();
+const recursive = new QuorateClient({ managers: [], handlers: defineHandlers({
+  own: (input: Json, { step }): Promise<Json> => step('copy', () => input),
+  frozen: (input: FrozenJson, { step }): Promise<FrozenJson> => step('copy', () => input),
+  parsed: { input: anyJson, run: (input, { step }) => step('copy', () => input) },
+  chat: (input: UIMessage[], { step }) => step('copy', () => input),
+}) });
+export const ownJson: Json = await recursive.run('own', ['a']);
+export const frozenJson: FrozenJson = await recursive.run('frozen', ['a']);
+export const parsedJson: z.infer<typeof anyJson> = await recursive.run('parsed', [1]);
+export const messages: UIMessage[] = await recursive.run('chat', [] as UIMessage[]);
+
+declare const stepContext: HandlerContext;
+const store = <Value>() => stepContext.step('store', () => ({}) as Value);
+type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+type Becomes<Value, Stored> = Same<Awaited<ReturnType<typeof store<Value>>>, Stored>;
+true satisfies Becomes<Date[], string[]>;
+true satisfies Becomes<readonly Date[], readonly string[]>;
+true satisfies Becomes<readonly Date[], string[]>; // TS1360
+true satisfies Becomes<[], []>;
+true satisfies Becomes<readonly [Date, 1], readonly [string, 1]>;
+true satisfies Becomes<[Date, ...number[]], [string, ...number[]]>;
+true satisfies Becomes<[...number[], Date], [...number[], string]>;
 
 const wrapped = withMiddleware((_, { headers }, next) => next({ tenant: headers['tenant'] ?? '' }))
   .use(async (_, { tenant }, next) => await next({ size: tenant.length }))

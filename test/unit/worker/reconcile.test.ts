@@ -101,13 +101,13 @@ t.test(
       [true, false, true, true],
       'nothing is reported for an attempt after its result',
     );
-    t.same(status(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 running']);
+    t.same(status(outbox.take(1000, 1 << 20)), ['1 running', '2 running', '1 succeeded']);
     end(2);
     end(3);
     outbox.requeue();
     t.same(
       status(outbox.take(1000, 1 << 20)),
-      ['1 succeeded', '2 succeeded', '3 succeeded'],
+      ['1 running', '1 succeeded', '2 succeeded', '3 succeeded'],
       'unanswered items are resent first, unless superseded',
     );
     t.same(
@@ -129,5 +129,28 @@ t.test(
     t.same(status(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
     outbox.acknowledge({ verdicts: [] });
     t.same(status(outbox.take(10, 1000)), ['6 succeeded']);
+  },
+);
+
+t.test(
+  'outbox: the last progress goes before the outcome, also after a failed report',
+  async (t) => {
+    const outbox = new Outbox();
+    const { state, result, bytes } = createOutcome('succeeded', {});
+    const take = () =>
+      outbox
+        .take(1000, 1 << 20)
+        .map((item) => (item.state === 'running' ? (item.progress?.fraction ?? 'stuck') : 'end'));
+
+    outbox.running('a', 1, { fraction: 0.5, message: null });
+    t.same(take(), [0.5]);
+    outbox.stuck('a', 1, result, bytes);
+    outbox.running('a', 1, { fraction: 1, message: null });
+    outbox.requeue();
+    t.same(take(), [1, 'stuck']);
+
+    outbox.end({ taskId: 'a', epoch: 1, state, result }, bytes);
+    outbox.requeue();
+    t.same(take(), [1, 'end']);
   },
 );

@@ -672,3 +672,18 @@ t.test('heartbeats begin while the registration waits for its response', async (
   t.type(incarnation, 'string');
   t.match(configs.at(-1), { nodeId: 'n1', session: 0, incarnation, intervalMs: 1500 });
 });
+
+t.test('an outcome is reported even if the manager rejects the progress before it', async (t) => {
+  const { clock, cluster } = await started(t, {
+    handlers: { reports: (_, { progress }) => progress(1, 'poison') },
+  });
+  cluster.intercept = ({ name, input }) =>
+    name === 'reportNode' && JSON.stringify(input.body).includes('poison')
+      ? refusal('invalidRequest', 'the progress is no good')
+      : null;
+
+  cluster.assign('n1', 'a', handler('reports'));
+  await clock.until(() => cluster.ends().length === 1, 'the outcome is reported', 20_000);
+
+  t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
+});

@@ -443,7 +443,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #progress(value: unknown = null, message: string | null = null): void {
-    if (this.#finished || this.#stopReason !== null || this.#steps?.admitOutput() === false) return;
+    if (this.#finished || this.#steps?.admitOutput() === false) return;
+
     const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
     if (typeof value === 'number' && value >= 0 && value <= 1) this.#hooks.progress(value, text);
     // A fraction such as `done / total` is not finite if the total is 0. That must not fail the

@@ -9,10 +9,15 @@ import { isSecretId } from './secret.js';
 /** The features of this build. `subject` is how `explain` names one. */
 export const FEATURES = {
   applicationSecrets: { release: '0.6.0', subject: 'the secrets of an application' },
+  checkedRestores: {
+    release: '0.9.0',
+    subject: 'restores of files, and checks and tests of restores',
+  },
   engineOptions: { release: '0.6.0', subject: 'the options of this container' },
   filePermissions: { release: '0.7.0', subject: 'the mode and owner of a file' },
   stopScope: { release: '0.6.0', subject: 'stopScope' },
   volumeBackups: { release: '0.8.0', subject: 'backups of volumes' },
+  volumeReferences: { release: '0.9.0', subject: 'references to the directories of volumes' },
 } as const;
 export type Feature = keyof typeof FEATURES;
 
@@ -47,14 +52,17 @@ export function listFeatures({
   if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
   if (findGrants(run) !== null) features = [...features, 'engineOptions'];
   if ('hasFilePermissions' in run) features = [...features, 'filePermissions'];
+  if ('hasVolumeReferences' in run) features = [...features, 'volumeReferences'];
   if (secrets.some(isSecretId)) features = [...features, 'applicationSecrets'];
   return features;
 }
 
 /** A copy that has only what placement reads. */
 export function toRunKind(run: RunKind): RunKind {
-  const kind = toUnmarkedKind(run);
-  return 'hasFilePermissions' in run ? ({ ...kind, hasFilePermissions: true } as RunKind) : kind;
+  let kind = toUnmarkedKind(run);
+  if ('hasFilePermissions' in run) kind = { ...kind, hasFilePermissions: true } as RunKind;
+  if ('hasVolumeReferences' in run) kind = { ...kind, hasVolumeReferences: true } as RunKind;
+  return kind;
 }
 
 function toUnmarkedKind(run: RunKind): RunKind {

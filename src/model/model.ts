@@ -48,6 +48,8 @@ const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
 export interface ServiceRunMarks {
   /** One of the service's files has a mode or an owner, which older workers would ignore. */
   readonly hasFilePermissions?: true;
+  /** The service uses `${volumes.NAME}`, which older workers would take for a relative path. */
+  readonly hasVolumeReferences?: true;
 }
 
 /** The default options of programs. A stored run leaves out the options that have these values. */

@@ -51,7 +51,10 @@ export function fillRun<Run extends FillableRun>(run: Run, values: ParameterValu
 }
 
 /** A reference of a service, such as `${ports.http}`, or its escape `$${ports.http}`. */
-export const SERVICE_REFERENCE = /\$?\$\{((?:ports|services|files)\.[\w.-]*)\}/g;
+export const SERVICE_REFERENCE = /\$?\$\{((?:ports|services|files|volumes)\.[\w.-]*)\}/g;
+
+/** Whether a path begins with `${volumes.NAME}`. A preflight has no volumes, so it cannot check such a path. */
+export const isInVolume = (path: string): boolean => path.startsWith(`\${volumes.`);
 
 /** Replaces the references of a service. One for which `resolve` has no value stays as it is. */
 export const fillReferences = (

@@ -72,6 +72,8 @@ export const RULES = {
   haltRetryPassesKey: { since: 4 },
   /** The file of a service can have a `mode` and an `owner`. */
   filePermissions: { since: 4 },
+  /** The `restore` of a volume can name a file instead of a command. */
+  fileRestores: { since: 6 },
   /** A queue that fills half of the state leaves the last tenth to other queues. */
   largeQueueLeavesSpace: { since: 2 },
   /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */
@@ -118,6 +120,8 @@ export const RULES = {
   textsCountAsPayloads: { since: 2 },
   /** A file can declare the backups of volumes, and the commands that back up and restore exist. */
   volumeBackups: { since: 5 },
+  /** A service can use `${volumes.NAME}`, which marks its run (`ServiceRunMarks`). */
+  volumeReferences: { since: 6 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -10,13 +10,19 @@ export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
 export const VOLUME_CONTENTS = ['tar.gz', 'dump.gz'] as const;
 export type VolumeContent = (typeof VOLUME_CONTENTS)[number];
 
+/** A dump that is put into the empty volume before any instance starts. */
+export interface FileRestore {
+  /** The path within the volume, such as `dump.rdb`. */
+  readonly file: string;
+}
+
 /** Commands that run in an instance of `service`, with the instance's user and environment. */
 export interface DumpCommands {
   readonly service: string;
   /** Writes the dump to its standard output. */
   readonly dump: readonly string[];
-  /** Reads the dump from its standard input. */
-  readonly restore: readonly string[];
+  /** A command that reads the dump from its standard input, or the file that the dump becomes. */
+  readonly restore: readonly string[] | FileRestore;
   /** Succeeds once `restore` can run. With null, the service's health check is used. */
   readonly ready: readonly string[] | null;
 }

@@ -1,3 +1,4 @@
+import { toLocalName } from './application.js';
 import type { NodeId } from './ids.js';
 import { NO_VOLUMES, type TaskSpecOptions } from './model.js';
 import type { ClusterTime } from './time.js';
@@ -86,6 +87,10 @@ export const volumesOf = (task: { readonly volumes?: readonly VolumeUse[] }) =>
 
 export const toVolumeVariable = (name: string): string =>
   `QUORATE_VOLUME_${name.toUpperCase().replace(/[.-]/g, '_')}`;
+
+/** The name by which a service refers to a volume's directory: `volumes.db` for the volume `shop.db`. */
+export const toVolumeReference = (application: string | undefined, name: string): string =>
+  `volumes.${toLocalName(application, name)}`;
 
 /** The directory of a deleted volume, which its worker has not removed yet. */
 export interface VolumeLeftover {

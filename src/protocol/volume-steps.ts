@@ -1,7 +1,7 @@
 /* What the leader answers to the steps of a task that backs up or restores volumes. */
 import type { StoredBackup } from '../model/backup.js';
 import type { VolumeRef } from '../model/volume.js';
-import type { BackupPolicy, VolumeContent } from '../model/volume-backup.js';
+import type { BackupPolicy, DumpCommands, VolumeContent } from '../model/volume-backup.js';
 import type { VolumeStep } from './schemas/volume-backups.js';
 import type { Assignment } from './schemas/workers.js';
 
@@ -23,7 +23,7 @@ export interface RestoredVolume extends VolumeRef {
 export interface Loader {
   readonly assignment: Assignment;
   readonly ready: readonly string[] | null;
-  readonly dumps: readonly { readonly name: string; readonly command: readonly string[] }[];
+  readonly dumps: readonly { readonly name: string; readonly command: DumpCommands['restore'] }[];
 }
 
 export interface StepResults {

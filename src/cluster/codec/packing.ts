@@ -135,7 +135,7 @@ const unpackOptions = (spec: FullSpec, packed: PackedFields): FullSpec =>
  * The fields of a run that are not options, with their defaults. Placement reads them, so a manager
  * that lost them in a restart would accept other assignments than the managers that kept them.
  */
-const RUN_MARKS = { hasFilePermissions: false };
+const RUN_MARKS = { hasFilePermissions: false, hasVolumeReferences: false };
 const CONTAINER_FIELDS = { ...CONTAINER_OPTIONS, ...RUN_MARKS };
 const PROGRAM_FIELDS = { ...PROGRAM_OPTIONS, ...RUN_MARKS };
 

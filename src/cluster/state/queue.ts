@@ -103,7 +103,7 @@ export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
 
 function formatKind(run: RunKind): string {
   if (run.type === 'handler') return `@${run.name}`;
-  const mark = 'hasFilePermissions' in run ? '+' : '';
+  const mark = ('hasFilePermissions' in run ? '+' : '') + ('hasVolumeReferences' in run ? '$' : '');
   if (run.type === 'exec') return mark + (run.stopScope ?? '');
   const grants = findGrants(run);
   return run.type === 'workflow' ? '' : `#${mark}${grants === null ? '' : JSON.stringify(grants)}`;

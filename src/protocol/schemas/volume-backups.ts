@@ -4,12 +4,11 @@ import { VOLUME_CONTENTS } from '../../model/volume-backup.js';
 import { RetentionSchema, StoredBackupSchema } from './backups.js';
 import { Closed, Duration, Id, Nullable, Query } from './common.js';
 
-const Command = (description: string) =>
-  Type.Optional(
-    Type.Unsafe<readonly string[]>(
-      Type.Array(Type.String({ maxLength: 8192 }), { minItems: 1, maxItems: 100, description }),
-    ),
+const Words = (description: string) =>
+  Type.Unsafe<readonly string[]>(
+    Type.Array(Type.String({ maxLength: 8192 }), { minItems: 1, maxItems: 100, description }),
   );
+const Command = (description: string) => Type.Optional(Words(description));
 
 export const VolumeDefinitionSchema = Closed({
   backup: Type.Optional(
@@ -31,7 +30,18 @@ export const VolumeDefinitionSchema = Closed({
             }),
           ),
           dump: Command('A command that writes a dump to its standard output'),
-          restore: Command('A command that loads the dump from its standard input'),
+          restore: Type.Optional(
+            Type.Union([
+              Words('A command that loads the dump from its standard input'),
+              Closed({
+                file: Type.String({
+                  maxLength: 1024,
+                  description:
+                    'The path within the volume at which the dump is saved before any instance starts, such as dump.rdb',
+                }),
+              }),
+            ]),
+          ),
           ready: Command(
             "A command that succeeds once the dump can be loaded. Default: the service's health check",
           ),

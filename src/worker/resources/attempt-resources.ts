@@ -44,6 +44,18 @@ export interface AttemptResources {
   readonly instance?: InstanceResources;
   /** Set if this program is the health check of an attempt, and runs beside it. */
   readonly isCheck?: true;
+  /** If this is set, a container is never started. Its volumes are only prepared, and get these files. */
+  readonly restoredFiles?: readonly RestoredFile[];
+}
+
+/** A dump that a restore puts into a new volume. */
+export interface RestoredFile {
+  /** The volume's directory on this machine. */
+  readonly directory: string;
+  /** The path of the file within `directory`. */
+  readonly path: string;
+  readonly bytes: number;
+  read(): AsyncIterable<Uint8Array>;
 }
 
 export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {} };

@@ -6,9 +6,11 @@
  * manager. The values are then only within that container's variables and files. So it also gets
  * their positions, in a variable: a label would tell monitoring tools their lengths.
  */
+
 import { unescape as percentDecode } from 'node:querystring';
 import { type FillableRun, fillReferences, mapRunTexts } from '../../model/parameters.js';
 import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.js';
+import { toVolumeReference, toVolumeVariable } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { AttemptResources, ResolvedFile } from './attempt-resources.js';
 
@@ -19,18 +21,39 @@ const MAX_FILLED_CHARS = 8 << 20;
 type Source = { readonly variable: string } | { readonly file: string };
 type Position = Source & { readonly start: number; readonly end: number; readonly isUrl: boolean };
 
+/** The value of a reference such as `volumes.db`, which is the path at which the attempt sees that volume. */
+function findVolumePath(
+  reference: string,
+  { run, application }: Assignment,
+  { volumes = [] }: AttemptResources,
+): string | undefined {
+  const volume = volumes.find(({ name }) => toVolumeReference(application, name) === reference);
+  if (run.type !== 'exec') return volume?.target ?? undefined;
+  if (volume !== undefined) return volume.path;
+
+  // A program in `beforeRollout` has no writable volumes. Its variables have an unusable path instead.
+  const [, localName] = /^volumes\.(.+)/.exec(reference) ?? [];
+  return localName === undefined ? undefined : run.env[toVolumeVariable(localName)];
+}
+
 /** `fill` is for further commands. `positions` is the text of POSITIONS_VARIABLE, or null. */
 export function resolveRun<Run extends FillableRun>(
   run: Run,
-  { config, secretValues, application = '' }: Assignment,
+  assignment: Assignment,
   resources: AttemptResources,
   filesDir: string,
 ) {
+  const { config, secretValues, application = '' } = assignment;
   const values = new Map([['files.dir', filesDir], ...Object.entries(config?.references ?? {})]);
   for (const { name, port } of resources.instance?.ports ?? [])
     values.set(`ports.${name}`, String(port));
   const fill = (text: string): string =>
-    config === undefined ? text : fillReferences(text, (name) => values.get(name));
+    config === undefined
+      ? text
+      : fillReferences(
+          text,
+          (name) => values.get(name) ?? findVolumePath(name, assignment, resources),
+        );
   const positions: Record<string, Position> = {};
   let filledChars = 0;
 

@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { pause, waitAtMost } from '../../client/retry.js';
 import { isWildcardAddress } from '../../model/addresses.js';
+import { toLocalName } from '../../model/application.js';
 import {
   type InstanceOptions,
   type InstanceStatus,
@@ -8,6 +9,7 @@ import {
   PROVEN_START_MS,
 } from '../../model/service.js';
 import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
+import type { VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
@@ -159,10 +161,21 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return this.#launch.resources.secrets;
   }
 
-  /** Fills references such as `${ports.db}` into a command, as for the command of a health check. */
-  fillReferences(argv: readonly string[]): string[] {
-    const { assignment, resources } = this.#launch;
-    return argv.map(resolveRun({}, assignment, this.#resources ?? resources, '').fill);
+  /**
+   * Fills references such as `${ports.db}` into a command, as for the command of a health check.
+   * `findPath` locates the volumes, unless the instance was launched with their paths.
+   */
+  fillReferences(argv: readonly string[], findPath: (volume: VolumeRef) => string): string[] {
+    const { assignment } = this.#launch;
+    const resources = this.#resources ?? this.#launch.resources;
+    const volumes =
+      resources.volumes ??
+      this.volumes.map((use) => ({
+        ...use,
+        path: findPath(use),
+        localName: toLocalName(assignment.application, use.name),
+      }));
+    return argv.map(resolveRun({}, assignment, { ...resources, volumes }, '').fill);
   }
 
   measure(): ReturnType<NonNullable<RunningAttempt['measure']>> {

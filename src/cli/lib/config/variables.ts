@@ -122,8 +122,8 @@ export function findDeferred(content: object, path: FieldPath): Scope['isDeferre
   if (path[0] === 'services')
     return (name) =>
       SERVICE_TEXTS.test(path.slice(2).join('.')) && (isReference(name) || isDeclared(name));
-  // The commands of a dump run in an instance, so they can name that instance's ports.
-  if (path[0] === 'volumes') return (name) => name.startsWith('ports.') && isReference(name);
+  // The commands of a dump run in an instance, so they can name that instance's ports and volumes.
+  if (path[0] === 'volumes') return (name) => /^(ports|volumes)\./.test(name) && isReference(name);
   const names: string[] = [];
   type Section = { readonly [key: string]: Section | undefined };
   let section = content as Section | undefined;

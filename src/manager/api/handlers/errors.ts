@@ -1,8 +1,8 @@
 import type { GatedOption } from '../../../cluster/commands/versions.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import type { TaskId } from '../../../model/ids.js';
-import { type ClusterVersion, hasRule, RULES } from '../../../model/versions.js';
-import { QuorateError } from '../../../protocol/errors.js';
+import { type ClusterVersion, hasRule, RULES, type Rule } from '../../../model/versions.js';
+import { type FieldPath, fieldError, QuorateError } from '../../../protocol/errors.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(
@@ -47,4 +47,16 @@ export function requireSecrets(state: { readonly version: ClusterVersion }): voi
   if (hasRule(state, 'applicationSecrets')) return;
   const gate = { option: 'a secret of an application', version: RULES.applicationSecrets.since };
   throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
+}
+
+/** Throws upgradeUnfinished for the field at `path`, unless the rule that the field needs is in effect. */
+export function requireFieldRule(
+  state: { readonly version: ClusterVersion },
+  rule: Rule,
+  path: FieldPath,
+  subject: string,
+): void {
+  if (hasRule(state, rule)) return;
+  const reason = formatTooEarly({ option: subject, version: RULES[rule].since }, state.version);
+  throw fieldError(path, reason, 'body', 'upgradeUnfinished');
 }

@@ -359,6 +359,7 @@ export class ContainerAttempt implements RunningAttempt {
       return this.#stoppedOutcome();
     const { preflight } = this.#assignment;
     if (preflight) return checkCreated(docker, id, this.#run, preflight);
+    if (this.#context.restoredFiles) return createOutcome('succeeded', {});
     if (state === 'created') await this.#restartWatch.begin(id);
     const { copied } =
       state === 'created'

@@ -1,7 +1,12 @@
 import type { Mount } from '../../../model/model.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { PortBinding, ResolvedFile, UserIds } from '../../resources/attempt-resources.js';
+import type {
+  PortBinding,
+  ResolvedFile,
+  RestoredFile,
+  UserIds,
+} from '../../resources/attempt-resources.js';
 import type { Watchdog } from '../watchdog.js';
 import type { DockerClient } from './client.js';
 import type { NetworkMembership } from './networks/networks.js';
@@ -41,6 +46,8 @@ export interface AttemptContext {
   fill(text: string): string;
   /** Its volumes. The policy for mounts does not apply to them. */
   readonly volumes: readonly Mount[];
+  /** See `AttemptResources`. */
+  readonly restoredFiles?: readonly RestoredFile[] | undefined;
   /** The user of the node's programs, if it has volumes and that is not the worker's own. */
   readonly execUser: UserIds | null;
   /** null unless the attempt is exclusive. */

@@ -134,6 +134,7 @@ export class ContainerExecutor implements Executor {
   #sweeping: Promise<void> = Promise.resolve();
   /** Attempts that wait until the engine responds. */
   #engineWaiters: (() => void)[] = [];
+  #temporaryCount = 0;
   #closed = false;
 
   constructor(options: ContainerExecutorOptions) {
@@ -242,6 +243,7 @@ export class ContainerExecutor implements Executor {
         readOnly,
         shared,
       })),
+      restoredFiles: resources.restoredFiles,
       execUser: resources.execUser ?? null,
       ports: resources.instance?.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
@@ -296,7 +298,9 @@ export class ContainerExecutor implements Executor {
   #containerName(assignment: Assignment): string {
     const { key, start } = this.#options.worker;
     const owner = this.#outlivesWorker(assignment) ? `${key.slice(0, 8)}.instance` : start;
-    return `quorate-${assignment.epoch}.${owner}`;
+    // One attempt of a restore has several containers, which all stay until that attempt has ended.
+    const suffix = assignment.isTemporary ? `-${++this.#temporaryCount}` : '';
+    return `quorate-${assignment.epoch}${suffix}.${owner}`;
   }
 
   /** They have no variables, secrets or contents of files, because monitoring tools export labels. */

@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
+import { isInVolume } from '../../../model/parameters.js';
 import type { PreflightOptions } from '../../../model/service.js';
 import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
 import type { DockerClient } from './client.js';
@@ -33,7 +34,7 @@ export async function checkCreated(
   const path = Config.Env.findLast((each) => each.startsWith('PATH='))?.slice(5) ?? DEFAULT_PATH;
   const container = { docker, id, cwd: Config.WorkingDir ?? '', path, isMounted };
   const own = [Config.Entrypoint ?? [], Config.Cmd ?? []].flat().filter(Boolean).slice(0, 1);
-  for (const program of [...own, ...programs]) {
+  for (const program of [...own, ...programs].filter((each) => !isInVolume(each))) {
     const problem = await findStartProblem(container, program);
     if (problem !== null) return codedFailure('containerNotStarted', `image ${image} ${problem}`);
   }

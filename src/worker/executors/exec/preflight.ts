@@ -1,4 +1,5 @@
 import type { ExecRun } from '../../../model/model.js';
+import { isInVolume } from '../../../model/parameters.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { createOutcome, failure, type RunningAttempt } from '../executor.js';
 
@@ -31,7 +32,8 @@ export function findPrograms(
 ): RunningAttempt {
   const run = assignment.run as ExecRun;
   const program = run.argv[0] as string;
-  const argv = ['/bin/sh', '-c', SCRIPT, 'sh', program, ...(assignment.preflight?.programs ?? [])];
+  const programs = [program, ...(assignment.preflight?.programs ?? [])];
+  const argv = ['/bin/sh', '-c', SCRIPT, 'sh', ...programs.filter((each) => !isInVolume(each))];
   const shell = start({ ...assignment, run: { ...run, argv } });
   return {
     stop: (reason, graceMs) => shell.stop(reason, graceMs),

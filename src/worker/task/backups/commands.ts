@@ -1,4 +1,5 @@
 /* Runs the commands that write and load a dump in an instance of the database's service. */
+import type { VolumeRef } from '../../../model/volume.js';
 import type { CommandOutput, RunningCommand } from '../../executors/command.js';
 import { SecretMask } from '../../executors/mask.js';
 import type { InstanceAttempt } from '../../services/instance.js';
@@ -19,7 +20,7 @@ const START_ERRORS: Readonly<Record<number, string>> = {
 
 /** `finished` rejects unless the command exits with 0. The command's stderr goes to the private output. */
 async function start(
-  { privateOutput, signal }: VolumeTaskContext,
+  { privateOutput, signal, volumes }: VolumeTaskContext,
   instance: InstanceAttempt,
   argv: readonly string[],
   stdout: { write(bytes: Uint8Array): boolean } & Pick<CommandOutput, 'bufferedBytes'>,
@@ -37,8 +38,14 @@ async function start(
       return stdout.bufferedBytes;
     },
   };
+
+  const findPath = (volume: VolumeRef): string => {
+    const path = volumes.findPath(volume);
+    if (path === null) throw new Error(`volume ${volume.name} is not on this node any more`);
+    return path;
+  };
   const command = await target.start(
-    { command: instance.fillReferences(argv), terminal: null },
+    { command: instance.fillReferences(argv, findPath), terminal: null },
     output,
   );
   const stopped = AbortSignal.any([signal, target.ended]);

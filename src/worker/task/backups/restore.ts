@@ -1,4 +1,5 @@
 /* The worker's part of a restore. cluster/commands/volume-backups.ts describes the phases. */
+
 import { execFile } from 'node:child_process';
 import { statSync } from 'node:fs';
 import { promisify } from 'node:util';
@@ -13,6 +14,7 @@ import { markOwned } from '../../resources/volume-store.js';
 import { extractArchive } from './archive.js';
 import { loadDump } from './commands.js';
 import { announce, takeStep, type VolumeTaskContext } from './context.js';
+import { putFiles } from './restored-files.js';
 import { withTemporaryInstance } from './temporary-instance.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
 
@@ -47,19 +49,34 @@ async function fill(context: VolumeTaskContext, volumes: readonly RestoredVolume
   const { epoch } = context.assignment;
   const { staging } = await context.volumes.openDirectory();
   const paths = new Map<string, string>();
+  const sizes = new Map<string, number>();
   try {
     for (const volume of volumes) {
       const path = staging.create(epoch, volume.name);
       paths.set(volume.name, path);
-      await check(context, volume, path);
+      await check(context, volume, path, sizes);
     }
     for (const { dumps, ...loader } of await stopUsers(context)) {
+      const files = volumes.flatMap((volume) => {
+        const { command } = dumps.find(({ name }) => name === volume.name) ?? {};
+        if (command === undefined || !('file' in command)) return [];
+        const directory = must(paths.get(volume.name), 'a restored volume has a directory');
+        return {
+          directory,
+          path: command.file,
+          bytes: sizes.get(volume.name) ?? 0,
+          read: () => read(context, volume),
+        };
+      });
+      await putFiles(context, loader.assignment, paths, files);
+      if (files.length === dumps.length) continue;
       announce(
         context,
         `starting a temporary instance of service ${loader.assignment.instance?.service}`,
       );
       await withTemporaryInstance(context, loader, paths, async (instance) => {
         for (const { name, command } of dumps) {
+          if ('file' in command) continue;
           announce(context, `loading the dump of ${name}`);
           const volume = must(
             volumes.find((each) => each.name === name),
@@ -103,12 +120,14 @@ async function check(
   context: VolumeTaskContext,
   volume: RestoredVolume,
   path: string,
+  sizes: Map<string, number>,
 ): Promise<void> {
   const { name, source, isForPrograms } = volume;
   if (source === null) return;
   announce(context, `checking the backup ${source.backup.id} of ${name}`);
   if (source.content === 'dump.gz') {
-    for await (const _chunk of read(context, volume));
+    for await (const chunk of read(context, volume))
+      sizes.set(name, (sizes.get(name) ?? 0) + chunk.byteLength);
     return;
   }
   await extractArchive(context, path, read(context, volume));

@@ -30,29 +30,23 @@ export async function withTemporaryInstance(
   paths: ReadonlyMap<string, string>,
   load: (instance: InstanceAttempt) => Promise<void>,
 ): Promise<void> {
-  const { hooks, privateOutput, signal, instanceHost } = context;
+  const { privateOutput, signal, instanceHost } = context;
   const check = ready
     ? ({ ...SERVICE_ROWS.healthCheck.default, type: 'command', argv: ready } as const)
     : (usual.instance?.healthCheck ?? null);
   const options = isolateOptions(usual, check);
-  const assignment = { ...usual, run: isolateRun(usual.run), instance: options };
-  const executor = context.findExecutor(assignment);
-  if (executor === undefined) throw new Error(`this worker does not run ${usual.run.type} tasks`);
-  const resources = {
-    devices: {},
-    ...context.readSecrets(assignment),
-    ...mountVolumes(context, assignment, paths),
-  };
-  const mask = new SecretMask(resources.secrets);
-  privateOutput.mask(mask);
+  const { assignment, executor, hooks, resources, mask } = prepareTemporaryRun(
+    context,
+    { ...usual, instance: options },
+    paths,
+  );
   let status = null as InstanceStatus | null;
   const instance = new InstanceAttempt(
     {
       assignment,
       options,
       executor: waitingForPorts(context, executor, check),
-      // A database logs each statement that it rejects.
-      hooks: { ...hooks, output: privateOutput },
+      hooks,
       resources,
       ranMs: 0,
       report(reported, onAccepted) {
@@ -98,6 +92,29 @@ export async function withTemporaryInstance(
     await instance.leftover();
     signal.removeEventListener('abort', kill);
   }
+}
+
+/** What an executor needs to run a service on the new directories. Throws if a secret is missing. */
+export function prepareTemporaryRun(
+  context: VolumeTaskContext,
+  usual: Assignment,
+  paths: ReadonlyMap<string, string>,
+) {
+  const assignment = { ...usual, run: isolateRun(usual.run) };
+  const executor = context.findExecutor(assignment);
+  if (executor === undefined) throw new Error(`this worker does not run ${usual.run.type} tasks`);
+
+  const resources = {
+    devices: {},
+    ...context.readSecrets(assignment),
+    ...mountVolumes(context, assignment, paths),
+  };
+
+  // A database logs each statement that it rejects.
+  const hooks = { ...context.hooks, output: context.privateOutput };
+  const mask = new SecretMask(resources.secrets);
+  context.privateOutput.mask(mask);
+  return { assignment, executor, hooks, resources, mask };
 }
 
 /** A container gets its `check` from `waitingForPorts`, once the numbers of its ports are known. */

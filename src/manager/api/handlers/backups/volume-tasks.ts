@@ -21,6 +21,7 @@ import type { TaskEntry } from '../../../../cluster/state/state.js';
 import { type BackupName, formatStore } from '../../../../model/backup.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
+import { FEATURES, type Feature } from '../../../../model/features.js';
 import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion } from '../../../../model/service.js';
@@ -41,6 +42,7 @@ import { requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
+import { listVolumeReferences } from '../services/dump-commands.js';
 import { requireAttempt } from '../workers.js';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
@@ -139,6 +141,8 @@ class Steps {
       throw conflict(
         `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
       );
+    if (commands !== null && listVolumeReferences(commands.dump).length > 0)
+      this.#requireFeature('volumeReferences');
     requireStore(state);
     const { recoveryKey } = state.access;
     if (recoveryKey === null)
@@ -273,6 +277,10 @@ class Steps {
         throw conflict(
           `the service or the restore command of volume ${name} was removed during the restore`,
         );
+      const { restore, ready } = commands;
+      if ('file' in restore) this.#requireFeature('checkedRestores');
+      else if (listVolumeReferences([...restore, ...(ready ?? [])]).length > 0)
+        this.#requireFeature('volumeReferences');
       const other = loaders.get(service.id);
       loaders.set(service.id, {
         assignment: toTemporaryInstance(replica, this.#task, service),
@@ -281,6 +289,15 @@ class Steps {
       });
     }
     return [...loaders.values()];
+  }
+
+  /** A worker can be replaced by an older release at any time, so a step checks what it relies on. */
+  #requireFeature(feature: Feature): void {
+    const { nodeId } = this.#task.status;
+    const node = nodeId && this.#options.replica.state.nodes.get(nodeId);
+    if (node?.capabilities?.features?.includes(feature)) return;
+    const { subject, release } = FEATURES[feature];
+    throw conflict(`${subject} need a worker of ${release} or later: upgrade node ${nodeId}`);
   }
 
   async #advance(phase: 'loading' | 'done'): Promise<object> {

@@ -33,11 +33,12 @@ import { parseBytes } from '../../../../protocol/sizes.js';
 import type { Replica } from '../../../replica/replica.js';
 import { requireSize } from '../../../shared/json-size.js';
 import type { Caller } from '../../access/roles.js';
-import { formatTooEarly } from '../errors.js';
+import { formatTooEarly, requireFieldRule } from '../errors.js';
 import { toTaskSpec, validateTask } from '../submit.js';
 import { parseOptions } from '../task-options.js';
 import { checkRoute } from './routes.js';
 import {
+  findVolumeReferences,
   omitPortVariables,
   parseReferences,
   parseRunConfig,
@@ -90,12 +91,11 @@ export function parseService(
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
   const { config, ...variables } = parseRunConfig(definition);
   const permitted = definition.files?.findIndex(hasPermissions) ?? -1;
-  if (permitted >= 0 && !hasRule(replica.state, 'filePermissions')) {
-    const gated = { option: 'a mode or an owner', version: RULES.filePermissions.since };
-    const reason = formatTooEarly(gated, replica.state.version);
-    throw fieldError(['files', permitted], reason, 'body', 'upgradeUnfinished');
-  }
-  const addresses = parseReferences(definition, ports, find);
+  if (permitted >= 0)
+    requireFieldRule(replica.state, 'filePermissions', ['files', permitted], 'a mode or an owner');
+  for (const path of findVolumeReferences(definition))
+    requireFieldRule(replica.state, 'volumeReferences', path, 'a reference to a volume');
+  const addresses = parseReferences(definition, ports, find, application);
   const { updateGroup = null } = definition;
   if (updateGroup !== null && !application)
     throw fieldError(['updateGroup'], 'a group is part of an application: give the file a name');
@@ -363,11 +363,13 @@ function parseTask(
       `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
     );
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
+  const marks = {
+    ...(definition.files?.some(hasPermissions) && { hasFilePermissions: true }),
+    ...(findVolumeReferences(definition).length > 0 && { hasVolumeReferences: true }),
+  };
   return {
     id: spec.id,
-    run: definition.files?.some(hasPermissions)
-      ? ({ ...spec.run, hasFilePermissions: true } as typeof spec.run)
-      : spec.run,
+    run: { ...spec.run, ...marks } as typeof spec.run,
     ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec)),
   };
 }

@@ -1,4 +1,5 @@
 /** The secret variables, files and references in the definition of a service. */
+
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { ServiceReference } from '../../../../model/addresses.js';
 import { listTmpfsTargets } from '../../../../model/options/engine.js';
@@ -13,6 +14,7 @@ import {
   type Port,
   type RunConfig,
 } from '../../../../model/service.js';
+import { toVolumeReference } from '../../../../model/volume.js';
 import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
@@ -25,6 +27,9 @@ const OWNER = /^\w[\w.-]*(:\w[\w.-]*)?$/;
 const MAX_OWNER_ID = 0o7777777;
 /** Names without control characters, none of which is `.` or `..`. */
 const TARGET = /^\/?(?:(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,255}(?:\/(?!$)|$))+$/u;
+
+/** Whether a path is relative, and cannot lead out of its directory. */
+export const isInnerPath = (path: string): boolean => TARGET.test(path) && !path.startsWith('/');
 
 /** Divides a definition's variables into texts and secrets. `secrets` has all that a node needs. */
 export function parseRunConfig(definition: ServiceDefinition) {
@@ -144,6 +149,15 @@ export function forEachReference(
   walk(beforeRollout, ['beforeRollout']);
 }
 
+/** The fields of a definition that use `${volumes.NAME}`. */
+export function findVolumeReferences(definition: ServiceDefinition): FieldPath[] {
+  const paths: FieldPath[] = [];
+  forEachReference(definition, (name, path) => {
+    if (name.startsWith('volumes.')) paths.push(path);
+  });
+  return paths;
+}
+
 /** A service as it will be after the request. */
 export type FoundService = ServiceDefinition & {
   readonly id: string;
@@ -195,9 +209,15 @@ export function parseReferences(
   definition: ServiceDefinition,
   ports: readonly Port[],
   find: ServiceFinder,
+  application: string | undefined,
 ): ServiceReference[] {
   const addresses = new Map<string, ServiceReference>();
-  const known = ['files.dir', ...ports.map(({ name }) => `ports.${name}`)];
+  const known = [
+    'files.dir',
+    ...ports.map(({ name }) => `ports.${name}`),
+    ...(definition.volumes ?? []).map(({ name }) => toVolumeReference(application, name)),
+  ];
+
   forEachReference(definition, (name, path) => {
     if (path[0] === 'beforeRollout' && name.startsWith('ports.'))
       throw fieldError(path, 'beforeRollout has no ports: remove the reference');

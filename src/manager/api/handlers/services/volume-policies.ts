@@ -1,4 +1,5 @@
 /* The section `volumes` of a file (docs/operations/backup.md#back-up-a-volume). */
+
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { isSame } from '../../../../cluster/queries/services.js';
 import { listServicesOn, listWrittenBy } from '../../../../cluster/queries/volume-backups.js';
@@ -6,7 +7,7 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { CommandOf, ManifestPart } from '../../../../model/command.js';
 import { formatExactDuration } from '../../../../model/durations.js';
 import { allows } from '../../../../model/permissions.js';
-import { volumesOf } from '../../../../model/volume.js';
+import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import {
   DEFAULT_VOLUME_BACKUP_EVERY_MS,
   type DeclaredPolicy,
@@ -18,6 +19,7 @@ import { type Caller, permissionDenied } from '../../access/roles.js';
 import { requireVolumeBackups } from '../backups/volumes.js';
 import { requireDuration } from '../task-options.js';
 import { diff } from './diff.js';
+import { checkDumpCommands } from './dump-commands.js';
 import type { FileNames } from './names.js';
 
 type Change = ApplyResult['changes'][number];
@@ -63,7 +65,11 @@ export class VolumePolicies {
             'no service or schedule of this file mounts a volume with this name',
           );
         if (backup !== undefined) requireVolumeBackups(state);
-        this.#policies.set(id, backup ? this.#parse(id, backup, names) : (backup ?? null));
+        const policy = backup ? this.#parse(id, backup, names) : (backup ?? null);
+        const { commands } = policy || {};
+        if (commands)
+          checkDumpCommands(state, commands, listKnownReferences(parts, commands.service, names));
+        this.#policies.set(id, policy);
       } catch (error) {
         if (!(error instanceof QuorateError)) throw error;
         throw fieldError(
@@ -172,6 +178,13 @@ export class VolumePolicies {
     return described;
   }
 }
+
+/** The references to the volumes that a service of the file mounts. */
+const listKnownReferences = (parts: readonly ManifestPart[], service: string, names: FileNames) =>
+  parts
+    .filter((part) => part.type === 'upsertService' && part.settings.id === service)
+    .flatMap(listVolumes)
+    .map((name) => toVolumeReference(names.application, name));
 
 /** A policy with the field names that a file uses. */
 function toFields(policy: DeclaredPolicy): object {

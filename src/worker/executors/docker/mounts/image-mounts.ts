@@ -1,4 +1,5 @@
 /* What an image means for a container's mounts (docs/decisions/services.md#volumes-and-images). */
+
 import { createHash } from 'node:crypto';
 import { lstat, opendir, rm, stat, writeFile } from 'node:fs/promises';
 import { dirname, join, posix } from 'node:path';
@@ -6,7 +7,7 @@ import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
 import { MAX_VOLUMES } from '../../../../model/volume.js';
-import type { UserIds } from '../../../resources/attempt-resources.js';
+import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.js';
 import { markOwned } from '../../../resources/volume-store.js';
 import { DockerApiError } from '../client.js';
 import { type ContainerPolicy, PolicyError } from '../policy.js';
@@ -17,6 +18,7 @@ import {
   isEmptyForEngine,
 } from './image-files.js';
 import { type LateMounts, prepareLateMounts } from './late-mounts.js';
+import { putRestoredFile } from './restored-file.js';
 import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.js';
 
 export interface ImageMountOptions extends ImageSource {
@@ -30,6 +32,8 @@ export interface ImageMountOptions extends ImageSource {
   readonly execUser: UserIds | null;
   /** It has its volumes read-only, but prepares them for the instance that follows. */
   readonly isBeforeRollout: boolean;
+  /** These are written after the image's files, because only an empty volume takes the image's owner. */
+  readonly restoredFiles?: readonly RestoredFile[] | undefined;
 }
 
 /**
@@ -73,6 +77,7 @@ export async function prepareMounts(
         `the image's VOLUME ${target} would hide a part of ${outer.target}, and cannot be kept there because its path has a link, a file or an unreadable directory: choose another target, or add a mount with exactly that one`,
       );
   }
+  for (const file of options.restoredFiles ?? []) await putRestoredFile(options, file);
   if (covering[0] === undefined) return { added, late: null };
   // The mounts above such a volume come late too, or the engine would create the VOLUME in them.
   const targets = innermostFirst

@@ -1,0 +1,51 @@
+import { lstat, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import type { RestoredFile } from '../../../resources/attempt-resources.js';
+import { findUser } from '../results-archive.js';
+import { HELPER_TARGET, type ImageSource } from './image-files.js';
+import { hasOtherOwner } from './volume-owner.js';
+
+/**
+ * Writes a dump into a container's volume. The engine does the writing, so no link among the image's
+ * files can lead to a file of the node, and the worker does not have to be root.
+ */
+export async function putRestoredFile(
+  { docker, signal, createHelper }: ImageSource,
+  file: RestoredFile,
+): Promise<void> {
+  const { default: tar } = await import('tar-stream');
+  const id = await createHelper({ source: file.directory, target: HELPER_TARGET, readOnly: false });
+  const ended = new AbortController();
+  try {
+    // The image of a database often starts as root, and then becomes the owner of its directory.
+    const user = await findUser(docker, id);
+    const changesUser = user.uid === 0 && (await hasOtherOwner(file.directory));
+    const { uid, gid } = changesUser ? await stat(file.directory) : user;
+
+    const archive = tar.pack().on('error', () => {});
+    for (const name of await listMissingParents(file))
+      archive.entry({ name, type: 'directory', mode: 0o755, uid, gid });
+    const entry = archive.entry({ name: file.path, size: file.bytes, mode: 0o644, uid, gid });
+
+    const stopped = AbortSignal.any([signal, ended.signal]);
+    await Promise.all([
+      pipeline(file.read(), entry, { signal: stopped }).then(() => archive.finalize()),
+      docker.extractUntil(id, archive, HELPER_TARGET, stopped),
+    ]);
+  } finally {
+    ended.abort();
+    await docker.remove(id);
+  }
+}
+
+/** The directories above the file that the image has not created, beginning with the outermost. */
+async function listMissingParents({ directory, path }: RestoredFile): Promise<string[]> {
+  const missing: string[] = [];
+  let parent = '';
+  for (const name of path.split('/').slice(0, -1)) {
+    parent = join(parent, name);
+    if ((await lstat(join(directory, parent)).catch(() => null)) === null) missing.push(parent);
+  }
+  return missing;
+}

@@ -60,8 +60,10 @@ coverage: build ## run the quick tests under c8, and write .out/coverage/index.h
 		--include '{raft,system,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
-check: build ## run the longer checks (TIER=ci, nightly or release; ONLY='name name' selects parts; LIST=1 lists them)
-	@node dist/test/checks/main.js $(ONLY) $(if $(TIER),--tier $(TIER)) $(if $(SHARD),--shard $(SHARD)) $(if $(AGAIN),--again) $(if $(LIST),--list) $(if $(SAVE),--save)
+check: build ## run the longer checks (TIER=ci, gate or rotation; SINCE=revision or ONLY='name name' selects parts; LIST=1 lists them)
+	@node dist/test/checks/main.js $(ONLY) $(if $(TIER),--tier $(TIER)) $(if $(SINCE),--since '$(SINCE)') \
+		$(if $(CANDIDATE),--candidate '$(CANDIDATE)') $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SHARD),--shard $(SHARD)) \
+		$(if $(NODE_RELEASE),--node $(NODE_RELEASE)) $(if $(FULL),--full) $(if $(AGAIN),--again) $(if $(LIST),--list) $(if $(SAVE),--save)
 
 verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings
@@ -106,8 +108,8 @@ pack: $(NODE_MODULES) ## compile from scratch, write quorate-VERSION.tgz, and tr
 	rm -rf dist
 	npm pack --loglevel notice
 	node dist/test/install/main.js
-	@echo '=== The checks of this release, as the record has them (make check TIER=release runs the rest):'
-	@node dist/test/checks/main.js --gaps
+	@echo '=== The checks of this release, as the record has them:'
+	@node dist/test/checks/main.js --report
 
 clean: ## remove the build output
 	rm -rf dist .out

@@ -52,7 +52,7 @@ install_tools() {
   REQUIRED_TOOLS+=' traefik podman actionlint test_python wagtail'
 }
 
-# The further programs of `make check TIER=nightly`.
+# The further programs of the gate and the rotation.
 install_nightly_tools() {
   install_from_debian wine=wine /usr/lib/wine/wine64=wine64 qemu-system-x86_64=qemu-system-x86 \
     mkfs.ext4=e2fsprogs containerd=containerd /usr/lib/cni/bridge=containernetworking-plugins \

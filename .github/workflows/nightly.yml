@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  # Every long check, including those whose verdict depends on the speed of the machine.
+  # The rotation. Each machine has a sixth of all parts, and runs those that have waited longest.
   nightly:
     runs-on: ubuntu-latest
     timeout-minutes: 300
@@ -33,4 +33,23 @@ jobs:
           init-shell: none
       # The clone belongs to the runner's user, and the checks run as root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/nightly SHARD=${{ matrix.shard }}/6
+      # The record of the previous nights tells the rotation where to continue.
+      - uses: actions/cache/restore@v4
+        with:
+          path: .out/checks.jsonl
+          key: rotation-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: rotation-${{ matrix.shard }}-
+      - run: .ci/nightly TIER=rotation MINUTES=120 SHARD=${{ matrix.shard }}/6
+      - uses: actions/cache/save@v4
+        if: always()
+        with:
+          path: .out/checks.jsonl
+          key: rotation-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: record-${{ matrix.shard }}-${{ github.run_attempt }}
+          include-hidden-files: true
+          path: |
+            .out/checks.jsonl
+            test/checks/found-seeds.json

@@ -189,7 +189,7 @@ if (missing !== null) {
   process.stderr.write(`${missing}\n`);
   process.exitCode = CANNOT_RUN;
 } else {
-  const seed = Number(process.argv[3] ?? Math.floor(Math.random() * 1e6));
+  const seed = Number(process.argv[3] ?? process.env['SEEDS'] ?? Math.floor(Math.random() * 1e6));
   process.stdout.write(`SEED=${seed}\n`);
   await main(Number(process.argv[2] ?? 200), seed);
 }

@@ -224,7 +224,7 @@ const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer 
   Buffer.concat([encodeFrameHeader(type, [payload]), payload]);
 
 if (process.argv[1] === import.meta.filename) {
-  const seed = Number(process.argv[3] ?? Date.now() % 1_000_000);
+  const seed = Number(process.argv[3] ?? process.env['SEEDS'] ?? Date.now() % 1_000_000);
   process.stdout.write(`seed ${seed}\n`);
   const {
     answers: responses,

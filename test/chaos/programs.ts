@@ -315,7 +315,7 @@ function zombiesBelow(root: number): number[] {
 
 if (process.argv[1] === import.meta.filename) {
   const programs = Number(process.argv[2] ?? process.env['PROGRAMS'] ?? 500);
-  const seed = Number(process.argv[3] ?? process.env['SEED'] ?? Date.now() % 1_000_000);
+  const seed = Number(process.argv[3] ?? process.env['SEEDS'] ?? Date.now() % 1_000_000);
   process.stdout.write(`seed ${seed}\n`);
   const { ends } = await runPrograms(programs, seed, (line) => process.stdout.write(`${line}\n`));
   process.stdout.write(

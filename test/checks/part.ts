@@ -1,10 +1,10 @@
 /** How a check declares itself. Each folder of tests lists its parts in a file named `checks.ts`. */
 
 /**
- * When a part runs, from the most frequent to the rarest. A tier includes the tiers before it, so
- * the nightly run also has the parts of `ci`.
+ * When a part runs: on every push (`ci`), once on each release candidate (`gate`), or when the part
+ * has waited longer than the others (`rotation`).
  */
-export const TIERS = ['ci', 'nightly', 'release'] as const;
+export const TIERS = ['ci', 'gate', 'rotation'] as const;
 export type Tier = (typeof TIERS)[number];
 
 /**
@@ -16,9 +16,15 @@ export interface Part {
   readonly name: string;
   /** What the part shows, in one sentence. */
   readonly what: string;
-  /** The most frequent tier that runs this part. */
   readonly tier: Tier;
-  /** The program and its arguments. `node` stands for the Node.js that runs `make check`. */
+  /**
+   * The folders and files that are this part's subject, such as `src/worker/volumes`. After a change
+   * in one of them, or in a file that the command names, `make check SINCE=revision` runs the part.
+   * A folder does not include its Markdown pages, so name a page by itself, or use `ALL_PAGES`.
+   * Only the parts of the tier `ci` can omit this field, because they concern every change of code.
+   */
+  readonly guards?: readonly string[];
+  /** The program and its arguments. */
   readonly command: readonly [program: string, ...args: string[]];
   readonly env?: Readonly<Record<string, string>>;
   /** What the machine must have, in the terms of tools.ts. Without one of these, the part is skipped. */
@@ -28,28 +34,34 @@ export interface Part {
    * but the part is recorded as skipped.
    */
   readonly toolsOfSomeTests?: readonly string[];
+  /** The release of Node.js that this part always uses, such as 26. */
+  readonly nodeRelease?: number;
   /**
-   * What the part depends on besides the code (see inputs.ts): the Markdown `pages`, or `tests` that
-   * its command does not name.
+   * The name of a part that mostly waits. If both parts are to run, this part will run at the same
+   * time with the lowest priority, so its verdict must not depend on its speed.
    */
-  readonly reads?: readonly ('pages' | 'tests')[];
-  /**
-   * The specialized folders of other parts (see inputs.ts) from which this part takes helpers. For
-   * example, the night uses the machines of `test/machines`.
-   */
-  readonly uses?: readonly string[];
-  /** The folders whose code cannot affect this part, such as the dashboard for the simulation. */
-  readonly ignores?: readonly string[];
+  readonly runsBeside?: string;
   /** Further environment variables with which a person can narrow or change this part. */
   readonly variables?: readonly string[];
+  /** The fixed seeds that the part gets in the variable SEEDS, such as `1..120`. */
+  readonly seeds?: string;
   /**
-   * The seeds that the part gets in the variable SEEDS. `fixed` is a list such as `1..120`. Outside
-   * the tier `ci`, the runner adds as many random seeds as `random` says.
+   * Makes the part a fuzzer. The runner first repeats the seeds that have failed before. It then
+   * starts the command again and again with new seeds, until the minutes are over.
    */
-  readonly seeds?: { readonly fixed: string; readonly random?: number };
+  readonly fuzzing?: { readonly minutes: number; readonly seedsPerRound: number };
 }
 
-/** Chooses between the smallest size that still finds bugs, and the full size for a release. */
+/** In `guards`, this stands for every page of the documentation. */
+export const ALL_PAGES = '*.md';
+
+/** Raft, the storage and the state machine. A change here repeats the simulations and the upgrade. */
+export const REPLICATION = ['raft', 'storage', 'src/cluster', 'src/model', 'src/manager/replica'];
+
+/**
+ * Chooses between the usual size and the full size, which the rotation runs. If a part has found a
+ * fault at some size, its usual size must not be smaller than that.
+ */
 export type Size = (usual: number, full: number) => string;
 
 /** What each `checks.ts` exports under the name `listParts`. */
@@ -87,7 +99,7 @@ export const runProgram = (file: string, ...args: string[]): Part['command'] => 
 
 /**
  * When the jobs of .ci/run share two cores, the simulations run a third of their fixed seeds to save
- * time. The parallel jobs on GitHub and the nightly run have all seeds.
+ * time. The parallel jobs on GitHub and the rotation have all seeds.
  */
 export const firstSeeds = (size: Size, usual: number, full: number): string =>
   `1..${size(process.env['FEWER_SEEDS'] === '1' ? Math.ceil(usual / 3) : usual, full)}`;

@@ -1,17 +1,36 @@
 /**
- * The record of which parts have passed on which code.
+ * The record of what each part has shown, and on which commit.
  *
  * Every run of a part is appended to a file in `.out`, so an interrupted run loses nothing, and two
- * runners can work at once. `make check SAVE=1` copies the runs on the current code to a file in
- * `records/`, which a release commits. The runner reads both files.
+ * runners can work at once. `make check SAVE=1` copies the runs to a file in `records/`,
+ * which a release commits. The runner reads the local file and the files of all releases.
  */
-import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname } from 'node:path';
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from 'node:fs';
+import { basename, dirname, join } from 'node:path';
 
-export interface Run {
+/** How a part was run. */
+export interface Setup {
+  /** The version of Node.js, such as `24.21.0`. The record of 0.8.0 lacks this field. */
+  readonly node?: string;
+  /** Set if the part has a full size, and ran at its usual size. */
+  readonly isSmall?: true;
+  /** What a person has changed, such as `TAP_GREP=/update/`. Such a run is no pass of the part. */
+  readonly narrowedBy?: string;
+}
+
+export interface Run extends Setup {
   readonly part: string;
-  /** See `hashPart`. */
-  readonly hash: string;
+  /** The version in package.json. */
+  readonly release: string;
+  /** See `describeHead`. The record of 0.8.0 lacks this field. */
+  readonly commit?: string;
   /** An ISO 8601 date. */
   readonly startedAt: string;
   readonly seconds: number;
@@ -28,26 +47,39 @@ export interface Run {
 interface SavedRecord {
   /** A person writes these: for the name of a part, why the release goes out without its pass. */
   readonly reasons: Readonly<Record<string, string>>;
-  readonly runs: readonly Run[];
+  readonly runs: readonly Omit<Run, 'release'>[];
 }
 
+const readSaved = (file: string): SavedRecord => JSON.parse(readFileSync(file, 'utf8'));
+
 export class CheckRecord {
+  /** The release that is being made. The reasons of earlier releases do not apply to it. */
+  readonly release: string;
+  readonly reasons: SavedRecord['reasons'];
+  readonly savedFile: string;
   readonly #localFile: string;
-  readonly #savedFile: string;
   /** Oldest first. */
   readonly #runs: Run[];
-  readonly reasons: SavedRecord['reasons'];
 
-  constructor(localFile: string, savedFile: string) {
+  constructor(localFile: string, savedFolder: string, release: string) {
+    this.release = release;
     this.#localFile = localFile;
-    this.#savedFile = savedFile;
-    const saved: SavedRecord = existsSync(savedFile)
-      ? JSON.parse(readFileSync(savedFile, 'utf8'))
-      : { reasons: {}, runs: [] };
-    const all = [...saved.runs, ...readRuns(localFile)];
-    const distinct = new Map(all.map((run) => [`${run.startedAt} ${run.part}`, run]));
+    this.savedFile = join(savedFolder, `${release}.json`);
+    this.reasons = existsSync(this.savedFile) ? readSaved(this.savedFile).reasons : {};
+
+    const files = readdirSync(savedFolder).filter((name) => name.endsWith('.json'));
+    const saved = files.flatMap((name) =>
+      readSaved(join(savedFolder, name)).runs.map((run) => ({
+        ...run,
+        release: basename(name, '.json'),
+      })),
+    );
+    // The local file can also have runs from before the record named releases. Those were saved.
+    const local = readRuns(localFile).filter((run) => run.release !== undefined);
+    const distinct = new Map(
+      [...saved, ...local].map((run) => [`${run.startedAt} ${run.part}`, run]),
+    );
     this.#runs = [...distinct.values()].sort((a, b) => a.startedAt.localeCompare(b.startedAt));
-    this.reasons = saved.reasons;
   }
 
   add(run: Run): void {
@@ -57,29 +89,32 @@ export class CheckRecord {
     appendFileSync(this.#localFile, `\n${JSON.stringify(run)}`);
   }
 
-  /** The runs of a part on the code with this hash, oldest first. */
-  listRuns(part: string, hash: string): Run[] {
-    return this.#runs.filter((run) => run.part === part && run.hash === hash);
+  /** The runs of a part, oldest first. */
+  listRuns(part: string): Run[] {
+    return this.#runs.filter((run) => run.part === part);
   }
 
-  /** How long the part took when it last passed on any code, or null if it has never passed. */
-  getSeconds(part: string): number | null {
-    const run = this.#runs.findLast((each) => each.part === part && each.outcome === 'passed');
-    return run?.seconds ?? null;
+  /** The newest pass of the whole part, on any commit. */
+  findPass(part: string): Run | undefined {
+    return this.listRuns(part).findLast((run) => run.outcome === 'passed' && !run.narrowedBy);
   }
 
-  /**
-   * Writes the file that a release commits. `hashes` maps each part to the hash of the current code.
-   * The file also keeps each part's last pass on other code, so that its duration is known.
-   */
-  save(hashes: ReadonlyMap<string, string>): void {
-    const isLastPass = (run: Run): boolean =>
-      hashes.has(run.part) &&
-      run === this.#runs.findLast(({ part, outcome }) => part === run.part && outcome === 'passed');
-    const runs = this.#runs.filter((run) => hashes.get(run.part) === run.hash || isLastPass(run));
+  /** The newest failure of a part that no later pass has made up for. */
+  findOpenFailure(part: string): Run | undefined {
+    const runs = this.listRuns(part);
+    return runs.findLast(
+      (run, at) =>
+        run.outcome === 'failed' && !runs.slice(at).some((later) => isPassOf(later, run)),
+    );
+  }
+
+  /** Writes the runs of this release to the file that the release commits. */
+  save(): void {
+    const runs = this.#runs
+      .filter((run) => run.release === this.release)
+      .map(({ release: _, ...run }) => run);
     const saved: SavedRecord = { reasons: this.reasons, runs };
-    mkdirSync(dirname(this.#savedFile), { recursive: true });
-    writeFileSync(this.#savedFile, `${JSON.stringify(saved, null, 2)}\n`);
+    writeFileSync(this.savedFile, `${JSON.stringify(saved, null, 2)}\n`);
   }
 }
 
@@ -97,24 +132,17 @@ function readRuns(file: string): Run[] {
     });
 }
 
-/** Returns the pass that counts, or null. A failure after a pass takes that pass back. */
-export function findPass(runs: readonly Run[]): Run | null {
-  const last = runs.findLast(({ outcome }) => outcome !== 'skipped');
-  return last?.outcome === 'passed' ? last : null;
-}
+/** Returns 24 for a run on Node.js 24.21.0. */
+export const getNodeRelease = ({ node }: Setup): number | null =>
+  node === undefined ? null : Number.parseInt(node, 10);
 
-/** Says in a few words what the runs of one part on one code have shown. */
-export function describeRuns(runs: readonly Run[]): string {
-  const pass = findPass(runs);
-  if (pass === null) {
-    const last = runs.findLast(({ outcome }) => outcome === 'failed') ?? runs.at(-1);
-    return last === undefined ? 'not run' : `${last.outcome}: ${last.why}`;
-  }
-  const failures = runs.filter(({ outcome }) => outcome === 'failed').length;
-  const skipped = pass.skippedTests?.length ?? 0;
-  return [
-    'passed',
-    ...(failures > 0 ? [`after ${failures} failed ${failures === 1 ? 'run' : 'runs'}`] : []),
-    ...(skipped > 0 ? [`with ${skipped} skipped ${skipped === 1 ? 'test' : 'tests'}`] : []),
-  ].join(' ');
+/**
+ * Whether a run shows that the part passes with a setup. For example, a pass at the usual size says
+ * nothing about the full size, and a pass on Node.js 20 says nothing about Node.js 24.
+ */
+export function isPassOf(run: Run, setup: Setup): boolean {
+  const isLargeEnough = !run.isSmall || setup.isSmall === true;
+  const hasSameNode = setup.node === undefined || getNodeRelease(run) === getNodeRelease(setup);
+  const hasSameCases = run.narrowedBy === undefined || run.narrowedBy === setup.narrowedBy;
+  return run.outcome === 'passed' && isLargeEnough && hasSameNode && hasSameCases;
 }

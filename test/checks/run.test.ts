@@ -1,51 +1,91 @@
+import { execFileSync } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { SKIPPED_HEADING } from '../reporter.js';
+import { describeHead, listChanges, listCommitsFrom } from './git.js';
 import { CANNOT_RUN, type Part } from './part.js';
-import { CheckRecord } from './record.js';
-import { type RunOptions, runParts } from './run.js';
+import { CheckRecord, type Run, type Setup } from './record.js';
+import { type RunOptions, runParts, runRotation } from './run.js';
 import { readFoundSeeds, withFoundSeeds } from './seeds.js';
-import { formatGaps, formatList } from './status.js';
+import { sortByWait } from './select.js';
+import { judgeRelease } from './status.js';
 
 const part = (name: string, script: string, more: Partial<Part> = {}): Part => ({
   name,
   what: 'a part',
   tier: 'ci',
-  command: ['node', '-e', script],
+  command: ['sh', '-c', script],
   ...more,
 });
-const FAIL = 'process.exitCode = 3';
+const FAIL = 'exit 3';
 
-/** Each call of `run` reads the record from its files again, as a new `make check` would. */
+interface TestOptions extends Partial<RunOptions> {
+  readonly setup?: Setup;
+  readonly nodeFolder?: string;
+  readonly rotationMinutes?: number;
+}
+
+/**
+ * Each call of `run` reads the record from its files again, as a new `make check` would. A part
+ * moves the runner's clock by printing `minute`, and interrupts the runner by printing `interrupt`.
+ */
 function createRunner(t: Test) {
-  const folder = t.testdir({ 'seeds.json': '{}' });
+  const folder = t.testdir({ 'seeds.json': '{}', records: {} });
   const localFile = join(folder, 'local');
-  const savedFile = join(folder, 'saved.json');
   const foundSeedsFile = join(folder, 'seeds.json');
-  const open = () => new CheckRecord(localFile, savedFile);
-  async function run(parts: Part[], options: Partial<RunOptions> = {}) {
+  const open = (release = '1.0.0', file = localFile) =>
+    new CheckRecord(file, join(folder, 'records'), release);
+
+  async function run(parts: Part[], given: TestOptions = {}) {
     let output = '';
-    const write = (text: string) => {
-      output += text;
+    const controller = new AbortController();
+    const options: RunOptions = {
+      write: (text) => {
+        output += text;
+        if (/^interrupt$/m.test(output)) controller.abort('SIGTERM');
+      },
+      now: () => (output.match(/^minute$/gm)?.length ?? 0) * 60_000,
+      interruption: controller.signal,
+      record: open(),
+      commit: 'abc',
+      trustedCommits: ['abc'],
+      foundSeedsFile,
+      ...given,
     };
-    const defaults = { write, record: open(), getHash: () => 'old', trustsRecord: true };
-    const isGood = await runParts(parts, { ...defaults, foundSeedsFile, ...options });
-    const started = Array.from(output.matchAll(/^=== \d+\/\d+ (\w+)/gm), ([, name]) => name);
+
+    const { rotationMinutes, nodeFolder = dirname(process.execPath) } = given;
+    const toJob = (part: Part) => ({ part, nodeFolder, setup: { node: '24.1.0', ...given.setup } });
+    const isGood =
+      rotationMinutes === undefined
+        ? await runParts(parts.map(toJob), options)
+        : await runRotation(sortByWait(parts, open()).map(toJob), rotationMinutes, options);
+
+    const started = Array.from(output.matchAll(/^=== (\w+), on/gm), ([, name]) => name);
     return { isGood, output, started };
   }
-  return { run, open, folder, localFile, savedFile, foundSeedsFile };
+
+  /** Records an earlier run, which is a pass unless `more` says otherwise. */
+  function addRun(name: string, daysAgo: number, more: Partial<Run> = {}): void {
+    const startedAt = new Date(Date.now() - daysAgo * 86_400_000).toISOString();
+    const code = { release: '1.0.0', commit: 'old', node: '24.1.0' };
+    open().add({ part: name, ...code, startedAt, seconds: 60, outcome: 'passed', ...more });
+  }
+
+  return { run, open, addRun, folder, localFile, foundSeedsFile };
 }
 
 t.test(
   'every part runs, its output is forwarded, and the last line is the summary for CI',
   async (t) => {
     const { run, open } = createRunner(t);
-    const { isGood, output } = await run([part('one', 'console.log("seed 7")'), part('two', '')]);
+    const { isGood, output } = await run([part('one', 'echo seed 7'), part('two', '')]);
     t.equal(isGood, true);
-    t.match(output, /1\/2 one: a part\nseed 7\n/);
+    t.match(output, /one, on Node.js 24.1.0: a part\nseed 7\n/);
     t.match(output, /\n2 passed, 0 failed, 0 skipped\n$/);
-    t.match(open().listRuns('one', 'old'), [{ outcome: 'passed', seeds: '7' }]);
+    t.match(open().listRuns('one'), [
+      { outcome: 'passed', seeds: '7', commit: 'abc', node: '24.1.0' },
+    ]);
   },
 );
 
@@ -54,10 +94,9 @@ t.test('a run that keeps going still fails, and reports every part', async (t) =
   const reportFile = join(folder, 'report');
   const { isGood, output } = await run([part('one', FAIL), part('two', '')], {
     reportFile,
-    tier: 'release',
   });
   t.equal(isGood, false);
-  t.match(output, /FAILED one: exit code 3\..* make check ONLY=one TIER=release\n/);
+  t.match(output, /FAILED one: exit code 3\..* make check ONLY=one FULL=1 NODE_RELEASE=24\n/);
   t.match(
     readFileSync(reportFile, 'utf8'),
     /^failed {3}one, \d+ s: exit code 3\npassed {3}two, \d+ s\n$/,
@@ -66,7 +105,7 @@ t.test('a run that keeps going still fails, and reports every part', async (t) =
 
 t.test('a part that this machine cannot run is skipped with its reason', async (t) => {
   const { isGood, output } = await createRunner(t).run([
-    part('one', `console.error('one\\nno tape drive'); process.exitCode = ${CANNOT_RUN}`),
+    part('one', `echo 'one\nno tape drive' >&2; exit ${CANNOT_RUN}`),
     part('two', FAIL, { tools: ['sh', 'no-such-program'] }),
     part('three', '', { toolsOfSomeTests: ['NO_SUCH_VARIABLE'] }),
     part('four', '', { tools: ['sh'] }),
@@ -85,7 +124,7 @@ t.test('a part that lacks a required tool fails', async (t) => {
   });
   process.env['REQUIRED_TOOLS'] = 'docker';
   const { isGood, output } = await createRunner(t).run([
-    part('one', `console.error('no Docker here'); process.exitCode = ${CANNOT_RUN}`),
+    part('one', `echo no Docker here >&2; exit ${CANNOT_RUN}`),
   ]);
   t.equal(isGood, false);
   t.match(output, /FAILED one: no Docker here/);
@@ -96,15 +135,15 @@ t.test('tests that were skipped inside a part show in the record', async (t) => 
   const print = (passed: number) => {
     const list = '  a test: no tape drive\n  files for `make check ONLY=e2e`: 76\n';
     const text = `\n${SKIPPED_HEADING}${list}\n${passed} passed, 0 failed, 77 skipped`;
-    return `console.log(${JSON.stringify(text)})`;
+    return `echo '${text}'`;
   };
   await run([part('some', print(2)), part('all', print(0))]);
   const skippedTests = ['a test: no tape drive'];
-  t.match(open().listRuns('some', 'old'), [{ outcome: 'passed', skippedTests }]);
-  t.match(open().listRuns('all', 'old'), [{ outcome: 'skipped', why: skippedTests[0] }]);
+  t.match(open().listRuns('some'), [{ outcome: 'passed', skippedTests }]);
+  t.match(open().listRuns('all'), [{ outcome: 'skipped', why: skippedTests[0] }]);
 });
 
-t.test('the next run continues with the parts that have not passed on this code', async (t) => {
+t.test('the next run continues with the parts that have not passed on this commit', async (t) => {
   const { run, localFile } = createRunner(t);
   const parts = [
     part('good', ''),
@@ -113,68 +152,168 @@ t.test('the next run continues with the parts that have not passed on this code'
     part('unreached', ''),
   ];
   await run(parts.slice(0, 3));
-  appendFileSync(localFile, '\n{"part":"unreached","hash":"old","outc');
+  appendFileSync(localFile, '\n{"part":"unreached","commit":"abc","outc');
   t.same((await run(parts)).started, ['bad', 'unfit', 'unreached']);
   t.same((await run(parts)).started, ['bad', 'unfit']);
-  t.equal((await run(parts, { getHash: () => 'new' })).started.length, 4, 'the code has changed');
-  t.equal((await run(parts, { trustsRecord: false })).started.length, 4, 'as in CI');
+
+  const changes = [
+    { trustedCommits: ['new'] },
+    { setup: { node: '20.1.0' } },
+    { setup: { narrowedBy: 'SEEDS=7' } },
+  ];
+  for (const change of changes)
+    t.equal((await run(parts, change)).started.length, 4, JSON.stringify(change));
 });
 
-t.test('the record shows a failure before a pass, and a failure takes a pass back', async (t) => {
-  const { run, open } = createRunner(t);
-  await run([part('flaky', FAIL), part('broken', ''), part('good', '')]);
-  await run([part('flaky', ''), part('broken', FAIL)], { trustsRecord: false });
-  const parts = ['flaky', 'broken', 'good', 'new'].map((name) => part(name, ''));
-  t.same(
-    formatGaps(parts, open(), () => 'old'),
-    {
-      text: [
-        '  flaky: passed after 1 failed run',
-        '  broken: failed: exit code 3',
-        '  new: not run',
-        '2 of 4 parts have passed on this code. 2 have neither a pass nor a recorded reason.\n',
-      ].join('\n'),
-      unexplained: 2,
-    },
-  );
+t.test('an interruption ends the part, is no failure, and loses no earlier pass', async (t) => {
+  const { run, open, foundSeedsFile } = createRunner(t);
+  const fuzzing = { minutes: 1, seedsPerRound: 1 };
+  // The runner waits for the end of the output, which the shell's child keeps open too.
+  const endless = part('two', 'sleep 1000 & echo interrupt; wait', { fuzzing });
+
+  const { isGood, started } = await run([part('one', ''), endless, part('three', '')]);
+  t.same({ isGood, started }, { isGood: false, started: ['one', 'two'] });
+  t.same(open().listRuns('two'), []);
+  t.same(readFoundSeeds(foundSeedsFile), {});
+
+  const parts = ['one', 'two', 'three'].map((name) => part(name, ''));
+  t.same((await run(parts)).started, ['two', 'three']);
+});
+
+t.test('a part and the programs that it starts use the chosen Node.js', async (t) => {
+  const { run, folder } = createRunner(t);
+  writeFileSync(join(folder, 'node'), '#!/bin/sh\necho chosen', { mode: 0o755 });
+
+  const parts = [part('direct', '', { command: ['node'] }), part('script', 'node')];
+  const { output } = await run(parts, { nodeFolder: folder });
+  t.equal(output.match(/^chosen$/gm)?.length, 2);
+});
+
+t.test('a part runs beside a waiting part, or alone if that part has passed', async (t) => {
+  const { run, folder } = createRunner(t);
+  const pipe = join(folder, 'pipe');
+  execFileSync('mkfifo', [pipe]);
+
+  // Neither end of the pipe can be opened without the other end.
+  const night = part('night', `cat '${pipe}'`);
+  const { output } = await run([
+    part('sim', `echo hello > '${pipe}'`, { runsBeside: 'night' }),
+    night,
+  ]);
+  t.match(output, /^hello$.*^2 passed/ms);
+
+  t.same((await run([part('late', '', { runsBeside: 'night' }), night])).started, ['late']);
+});
+
+t.test('the rotation fills its budget with the parts that have waited longest', async (t) => {
+  const { run, addRun } = createRunner(t);
+  const parts = [
+    part('recent', 'echo minute'),
+    part('old', `echo minute; ${FAIL}`),
+    part('huge', 'echo minute; echo minute; echo minute'),
+    part('unfit', '', { tools: ['no-such-program'] }),
+    part('new', 'echo minute'),
+  ];
+  addRun('huge', 9, { seconds: 180 });
+  addRun('old', 8);
+  addRun('recent', 2);
+  addRun('old', 1, { isSmall: true });
+  const rotate = async () => (await run(parts, { rotationMinutes: 2.5 })).started;
+
+  t.same(await rotate(), ['unfit', 'new', 'old']);
+  t.same(await rotate(), ['unfit', 'huge'], 'a part beyond the budget gets its turn too');
+  t.same(await rotate(), ['unfit', 'recent', 'new']);
+});
+
+t.test('only an open failure or a gap in the gate blocks a release', async (t) => {
+  const { open, addRun } = createRunner(t);
+  const failed = { outcome: 'failed' } as const;
+  const cases: [name: string, tier: Part['tier'], runs: Partial<Run>[], blocks: boolean][] = [
+    ['never run', 'rotation', [], false],
+    ['an old pass', 'rotation', [{ release: '0.9.0' }], false],
+    ['a failure after a pass', 'rotation', [{}, failed], true],
+    ['a failure of the previous release', 'rotation', [{ ...failed, release: '0.9.0' }], true],
+    ['a pass after a failure', 'rotation', [failed, {}], false],
+    ['a skip after a failure', 'rotation', [failed, { outcome: 'skipped' }], true],
+    ['a smaller pass after a failure', 'rotation', [failed, { isSmall: true }], true],
+    ['a narrowed pass after a failure', 'rotation', [failed, { narrowedBy: 'SEEDS=1' }], true],
+    ['a pass on another Node.js', 'rotation', [failed, { node: '20.1.0' }], true],
+    ['a gate before a later fix', 'gate', [{}], false],
+    ['the gate of the previous release', 'gate', [{ release: '0.9.0' }], true],
+    ['the gate of another patch', 'gate', [{ release: '1.0.1' }], false],
+    ['CI of another patch', 'ci', [{ release: '1.0.1' }], true],
+    ['a skip in the gate', 'gate', [{ outcome: 'skipped' }], true],
+    ['a narrowed gate', 'gate', [{ narrowedBy: 'STEPS=1' }], true],
+    ['CI on uncommitted code', 'ci', [{ commit: 'abc-dirty' }], true],
+  ];
+
+  for (const [name, tier, runs, blocks] of cases) {
+    for (const [at, run] of runs.entries()) addRun(name, 30 - at, run);
+    t.same(judgeRelease([part(name, '', { tier })], open()).blockers, blocks ? [name] : [], name);
+  }
   t.match(
-    formatList(parts, open(), () => 'changed'),
-    /\ngood +ci +\d+ s {2}not run\n.*\nnew +ci +unknown {2}not run\n/,
+    judgeRelease([part('a pass after a failure', '')], open()).text,
+    /60 s {2}passed 29 days ago on old with Node.js 24.1.0, after 1 failed run\n/,
   );
 });
 
-t.test('a saved record works in another clone, and keeps the reasons', async (t) => {
-  const { run, open, folder, savedFile } = createRunner(t);
-  writeFileSync(savedFile, JSON.stringify({ reasons: { bad: 'no tape drive' }, runs: [] }));
+t.test('a saved record works in another clone, and a reason lasts for one release', async (t) => {
+  const { run, open, folder } = createRunner(t);
+  writeFileSync(open().savedFile, JSON.stringify({ reasons: { bad: 'no tape drive' }, runs: [] }));
   const parts = [part('good', ''), part('bad', FAIL)];
   await run(parts);
-  open().save(new Map(parts.map(({ name }) => [name, 'old'])));
-  t.equal(open().listRuns('bad', 'old').length, 1, 'a run in both files counts once');
-  const clone = new CheckRecord(join(folder, 'other'), savedFile);
-  t.match(
-    formatGaps(parts, clone, () => 'old'),
-    { text: /bad: failed: .* The recorded reason: no tape drive\n1 of 2/, unexplained: 0 },
-  );
-  t.equal(formatGaps(parts, clone, () => 'new').unexplained, 1);
+  open().save();
+  t.equal(open().listRuns('bad').length, 1, 'a run in both files counts once');
+
+  const judgeClone = (release: string) => judgeRelease(parts, open(release, join(folder, 'other')));
+  t.match(judgeClone('1.0.0').text, /bad has failed .* The recorded reason: no tape drive\n/);
+  t.same(judgeClone('1.0.0').blockers, []);
+  t.same(judgeClone('1.1.0').blockers, ['good', 'bad']);
 });
 
-t.test('random seeds are printed, and a seed that fails joins the fixed seeds', async (t) => {
-  const { run, open, foundSeedsFile } = createRunner(t);
-  const failLast = `console.log('failed seeds: 2 (a), ' + process.env.SEEDS.split('..').pop() + ' (b)'); ${FAIL}`;
-  const sim = part('sim', failLast, { seeds: { fixed: '1..3', random: 5 } });
-  const { output } = await run([sim]);
-  const [seeds, first, last] = /(?<=^SEEDS=)1\.\.3,(\d+)\.\.(\d+)$/m.exec(output) ?? [];
-  t.equal(Number(last) - Number(first), 4);
-  t.match(open().listRuns('sim', 'old'), [{ seeds }]);
-  t.equal(withFoundSeeds(sim, readFoundSeeds(foundSeedsFile)).seeds?.fixed, `1..3,${last}`);
-});
-
-t.test('a part with random seeds runs again on the next night', async (t) => {
+t.test('a fuzzer repeats its found seeds, and then draws new seeds for its minutes', async (t) => {
   const { run, open } = createRunner(t);
-  const parts = [part('random', '', { seeds: { fixed: '1', random: 1 } }), part('fixed', '')];
-  const startedAt = new Date(Date.now() - 24 * 3_600_000).toISOString();
-  for (const { name } of parts)
-    open().add({ part: name, hash: 'old', startedAt, seconds: 1, outcome: 'passed' });
-  t.same((await run(parts)).started, ['random']);
-  t.same((await run(parts)).started, []);
+  const sim = part('sim', 'echo minute', { fuzzing: { minutes: 2, seedsPerRound: 2 } });
+  const { output } = await run([withFoundSeeds(sim, { sim: [7, 8, 9] })]);
+
+  const rounds = output.match(/(?<=^SEEDS=).*/gm) ?? [];
+  t.match(rounds.join(' '), /^7,8 9 \d+\.\.\d+ \d+\.\.\d+$/);
+  t.not(rounds[2], rounds[3]);
+  t.match(open().listRuns('sim'), [{ outcome: 'passed', seeds: rounds.join(',') }]);
+});
+
+t.test('a new seed that fails is kept once, and a crash keeps its whole round', async (t) => {
+  const { run, foundSeedsFile } = createRunner(t);
+  const fuzzing = { minutes: 1, seedsPerRound: 5 };
+  const failLast = `echo "failed seeds: \${SEEDS##*..} (retries)"; ${FAIL}`;
+  const parts = [part('sim', failLast, { fuzzing }), part('crash', FAIL, { fuzzing })];
+
+  const { output } = await run(parts);
+  const found = readFoundSeeds(foundSeedsFile);
+  t.same(found['sim'], [Number(/^SEEDS=\d+\.\.(\d+)$/m.exec(output)?.[1])]);
+  t.equal(found['crash']?.length, 5);
+
+  await run(parts.map((each) => withFoundSeeds(each, found)));
+  t.same(readFoundSeeds(foundSeedsFile), found);
+});
+
+t.test('a diff has moved and uncommitted files, but not the output of checks', async (t) => {
+  const root = t.testdir({ 'old.ts': 'code', bench: { results: {} } });
+  const settings = ['user.name=Ada', 'user.email=ada@example.com', 'commit.gpgsign=false'];
+  const git = (...args: string[]) =>
+    execFileSync('git', [...settings.flatMap((each) => ['-c', each]), ...args], { cwd: root });
+  git('init', '--quiet');
+  git('add', '.');
+  git('commit', '--message=candidate');
+  const candidate = describeHead(root);
+
+  git('mv', 'old.ts', 'moved.ts');
+  git('commit', '--message=fix');
+  writeFileSync(join(root, 'bench/results/soak.json'), '{}');
+  const fix = describeHead(root);
+  t.same(listCommitsFrom(root, candidate), [candidate, fix]);
+
+  writeFileSync(join(root, 'new.ts'), '');
+  t.equal(describeHead(root), `${fix}-dirty`);
+  t.same(listChanges(root, candidate), ['moved.ts', 'old.ts', 'new.ts']);
 });

@@ -1,164 +1,146 @@
-/** Runs parts one after the other, and records what each part has shown. */
-import { spawn } from 'node:child_process';
+/** Runs the selected parts, and records what each part has shown. */
 import { appendFileSync } from 'node:fs';
-import { LEFT_OUT, SKIPPED_HEADING } from '../reporter.js';
-import { lacksRequiredTool } from '../required-tools.js';
-import { packageRoot } from '../support/package-root.js';
-import { CANNOT_RUN, type Part } from './part.js';
-import { type CheckRecord, describeRuns, findPass, type Run } from './record.js';
-import { drawSeeds, keepFailedSeeds } from './seeds.js';
-import { hasTool } from './tools.js';
+import type { Part } from './part.js';
+import { type CheckRecord, isPassOf, type Run, type Setup } from './record.js';
+import { type PartOptions, runPart } from './run-part.js';
+import { formatRerun } from './status.js';
 
-/** A part with random seeds explores something new in each run, so its pass lasts only one night. */
-const RANDOM_PASS_MS = 20 * 3_600_000;
-/** The summary of the tests and the list of failed seeds are within this end of a part's output. */
-const TAIL_CHARACTERS = 100_000;
-const MAX_PRINTED_SEEDS = 20;
+/** A part, and how the part is going to be run. */
+export interface Job {
+  readonly part: Part;
+  readonly setup: Setup;
+  readonly nodeFolder: string;
+}
 
-export interface RunOptions {
-  readonly write: (text: string) => void;
+export interface RunOptions extends Omit<PartOptions, 'nodeFolder'> {
   readonly record: CheckRecord;
-  readonly getHash: (part: Part) => string;
-  /** Whether a part that has already passed on this code is left out. */
-  readonly trustsRecord: boolean;
-  /** The tier that the user has named, which decides the size of the parts. */
-  readonly tier?: string | undefined;
-  /** The file to which a random seed is added when it fails. */
-  readonly foundSeedsFile: string;
+  /** The commit under which the runs are recorded. */
+  readonly commit: string;
+  /** A part that has already passed on one of these commits is left out. */
+  readonly trustedCommits: readonly string[];
   /** A file to which a line with the outcome and duration of each part is added, for .ci/run. */
   readonly reportFile?: string | undefined;
 }
 
-type Verdict = Pick<Run, 'outcome' | 'why' | 'seeds' | 'skippedTests'>;
+/**
+ * Runs the parts that have not passed yet. A failed part does not stop the others, so one run shows
+ * all failures. Returns true if no part has failed, and the run was not interrupted.
+ */
+export async function runParts(jobs: readonly Job[], options: RunOptions): Promise<boolean> {
+  const due = jobs.filter((job) => !hasPassed(job, options));
+  const earlier = jobs.filter((job) => !due.includes(job));
+  const isInBackground = (job: Job) => due.some(({ part }) => part.name === job.part.runsBeside);
 
-/** A failed part does not stop the others, so one run shows all failures. Returns true if none failed. */
-export async function runParts(parts: readonly Part[], options: RunOptions): Promise<boolean> {
-  const { write, record, reportFile } = options;
-  const tier = options.tier === undefined ? '' : ` TIER=${options.tier}`;
-  const lines: string[] = [];
-  const counts = { passed: 0, skipped: 0, failed: 0 };
-  for (const [at, part] of parts.entries()) {
-    const hash = options.getHash(part);
-    const earlier = record.listRuns(part.name, hash);
-    if (options.trustsRecord && isSettled(part, earlier)) {
-      counts.passed += 1;
-      lines.push(`earlier  ${part.name}: ${describeRuns(earlier)} on this code`);
-      continue;
-    }
-    write(`\n=== ${at + 1}/${parts.length} ${part.name}: ${part.what}\n`);
-    const startedAt = new Date().toISOString();
-    const startedMs = performance.now();
-    const verdict = await runPart(part, options);
-    const seconds = Math.round((performance.now() - startedMs) / 1000);
-    record.add({ part: part.name, hash, startedAt, seconds, ...verdict });
-    const { outcome, why, skippedTests } = verdict;
-    counts[outcome] += 1;
-    const remark = why ?? (skippedTests && `${skippedTests.length} of its tests were SKIPPED`);
-    lines.push(`${outcome.padEnd(7)}  ${part.name}, ${seconds} s${remark ? `: ${remark}` : ''}`);
-    if (reportFile !== undefined) appendFileSync(reportFile, `${lines.at(-1)}\n`);
-    if (outcome === 'skipped') write(`=== SKIPPED ${part.name}: ${why}\n`);
-    if (outcome === 'failed')
-      write(
-        `=== FAILED ${part.name}: ${why}. To run it again: make check ONLY=${part.name}${tier}\n`,
-      );
+  const runs: Run[] = [];
+  for (const job of due.filter((each) => !isInBackground(each))) {
+    const beside = due.filter(({ part }) => part.runsBeside === job.part.name);
+    const ended = await Promise.all([runJob(job, options), runInBackground(beside, options)]);
+    runs.push(...ended.flat().filter((run) => run !== null));
   }
-  write(`\n${lines.join('\n')}\n`);
-  if (lines.some((line) => line.startsWith('earlier')))
-    write('The parts marked as earlier did not run now. To run them anyway, add AGAIN=1.\n');
+
+  return summarize(runs, earlier, options);
+}
+
+/**
+ * Runs the parts in their order, and passes over each part whose last duration does not fit into
+ * the remaining minutes. The first part that this machine can run is exempt, because a part that is
+ * longer than the whole budget would otherwise never get its turn.
+ */
+export async function runRotation(
+  jobs: readonly Job[],
+  minutes: number,
+  options: RunOptions,
+): Promise<boolean> {
+  const { record, now, write } = options;
+  const endsAt = now() + minutes * 60_000;
+
+  const runs: Run[] = [];
+  for (const job of jobs) {
+    const passes = record.listRuns(job.part.name).filter((run) => isPassOf(run, {}));
+    const expectedMs = (passes.at(-1)?.seconds ?? 0) * 1000;
+    const isFirst = runs.every(({ outcome }) => outcome === 'skipped');
+    if (!isFirst && now() + expectedMs >= endsAt) continue;
+
+    const run = await runJob(job, options);
+    if (run !== null) runs.push(run);
+  }
+
+  write(`\n${jobs.length - runs.length} of ${jobs.length} parts wait for the next rotation.\n`);
+  return summarize(runs, [], options);
+}
+
+function hasPassed({ part, setup }: Job, { record, trustedCommits }: RunOptions): boolean {
+  if (setup.narrowedBy !== undefined || record.findOpenFailure(part.name) !== undefined)
+    return false;
+  return record
+    .listRuns(part.name)
+    .some((run) => trustedCommits.includes(run.commit ?? '') && isPassOf(run, setup));
+}
+
+/** Each part's output is written in one piece, so that it does not mix with the other output. */
+async function runInBackground(jobs: readonly Job[], options: RunOptions): Promise<(Run | null)[]> {
+  const runs: (Run | null)[] = [];
+  for (const job of jobs) {
+    const output: string[] = [];
+    const part: Part = { ...job.part, command: ['nice', '-n', '19', ...job.part.command] };
+    runs.push(await runJob({ ...job, part }, { ...options, write: (text) => output.push(text) }));
+    options.write(output.join(''));
+  }
+  return runs;
+}
+
+/** Runs and records one part. After an interruption, nothing is recorded, and the result is null. */
+async function runJob({ part, setup, nodeFolder }: Job, options: RunOptions): Promise<Run | null> {
+  const { write, now, record, commit, reportFile, interruption } = options;
+  if (interruption.aborted) return null;
+
+  write(`\n=== ${part.name}, on Node.js ${setup.node}: ${part.what}\n`);
+  const startedAt = new Date().toISOString();
+  const startedMs = now();
+  const verdict = await runPart(part, { ...options, nodeFolder });
+  if (verdict === null) return null;
+
+  const seconds = Math.round((now() - startedMs) / 1000);
+  const run = {
+    part: part.name,
+    release: record.release,
+    commit,
+    ...setup,
+    startedAt,
+    seconds,
+    ...verdict,
+  };
+  record.add(run);
+
+  if (reportFile !== undefined) appendFileSync(reportFile, formatOutcome(run));
+  if (run.outcome === 'skipped') write(`=== SKIPPED ${part.name}: ${run.why}\n`);
+  if (run.outcome === 'failed')
+    write(`=== FAILED ${part.name}: ${run.why}. To run it again: ${formatRerun(run)}\n`);
+  return run;
+}
+
+function formatOutcome({ part, outcome, seconds, why, skippedTests }: Run): string {
+  const remark = why ?? (skippedTests && `${skippedTests.length} of its tests were SKIPPED`);
+  return `${outcome.padEnd(7)}  ${part}, ${seconds} s${remark ? `: ${remark}` : ''}\n`;
+}
+
+function summarize(runs: readonly Run[], earlier: readonly Job[], options: RunOptions): boolean {
+  const { write, interruption } = options;
+  const count = (outcome: Run['outcome']) => runs.filter((run) => run.outcome === outcome).length;
+
+  write(`\n${runs.map(formatOutcome).join('')}`);
+  for (const { part } of earlier) write(`earlier  ${part.name}\n`);
+  if (earlier.length > 0)
+    write('The parts marked as earlier had already passed. To run them anyway, add AGAIN=1.\n');
+
+  if (interruption.aborted) {
+    write('The run was INTERRUPTED. To continue, type the same command again.\n');
+    return false;
+  }
+
   // CI parses this line, so it must contain nothing else.
-  write(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped\n`);
-  return counts.failed === 0;
-}
-
-function isSettled(part: Part, runs: readonly Run[]): boolean {
-  const pass = findPass(runs);
-  if (pass === null) return false;
-  return !part.seeds?.random || Date.now() - Date.parse(pass.startedAt) < RANDOM_PASS_MS;
-}
-
-/** A skip counts as a failure if its reason names a tool that CI has installed. */
-const skip = (why: string): Verdict => ({
-  outcome: lacksRequiredTool(why) ? 'failed' : 'skipped',
-  why,
-});
-
-const listMissing = (tools: readonly string[] = []): string =>
-  tools.filter((tool) => !hasTool(tool)).join(', ');
-
-async function runPart(part: Part, { write, foundSeedsFile }: RunOptions): Promise<Verdict> {
-  const missing = listMissing(part.tools);
-  if (missing !== '') return skip(`this machine lacks ${missing}`);
-
-  const given = part.seeds && drawSeeds(part.seeds);
-  if (given !== undefined) write(`SEEDS=${given}\n`);
-  const ending = await execute(part, given, write);
-  const seeds = given ?? [...ending.printedSeeds].join(',');
-  const verdict = judge(part, ending);
-  if (verdict.outcome === 'failed') {
-    const kept = keepFailedSeeds(foundSeedsFile, part, readFailedSeeds(ending.stdout));
-    if (kept.length > 0)
-      write(`=== These seeds are now in found-seeds.json, which you should commit: ${kept}\n`);
-  }
-  return seeds === '' ? verdict : { ...verdict, seeds };
-}
-
-interface Ending {
-  /** The exit code, or a sentence if the program was killed or could not start. */
-  exit: number | string;
-  stdout: string;
-  stderr: string;
-  readonly printedSeeds: Set<string>;
-}
-
-function execute(part: Part, seeds: string | undefined, write: RunOptions['write']) {
-  const [program, ...args] = part.command;
-  const ending: Ending = { exit: 0, stdout: '', stderr: '', printedSeeds: new Set() };
-  const child = spawn(program === 'node' ? process.execPath : program, args, {
-    cwd: packageRoot(),
-    env: { ...process.env, ...part.env, SEEDS: seeds },
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
-  for (const stream of ['stdout', 'stderr'] as const)
-    child[stream].setEncoding('utf8').on('data', (text: string) => {
-      write(text);
-      ending[stream] = (ending[stream] + text).slice(-TAIL_CHARACTERS);
-      for (const [seed] of text.matchAll(/(?<=\bseed[= ])\d+/gi))
-        if (ending.printedSeeds.size < MAX_PRINTED_SEEDS) ending.printedSeeds.add(seed);
-    });
-  return new Promise<Ending>((resolve) => {
-    child.once('error', (error) => resolve({ ...ending, exit: error.message }));
-    child.once('close', (code, signal) =>
-      resolve({ ...ending, exit: code ?? `ended by ${signal}` }),
-    );
-  });
-}
-
-function judge(part: Part, { exit, stdout, stderr }: Ending): Verdict {
-  if (exit === CANNOT_RUN) return skip(stderr.trimEnd().split('\n').at(-1) ?? '');
-  if (exit !== 0)
-    return { outcome: 'failed', why: typeof exit === 'number' ? `exit code ${exit}` : exit };
-  const missing = listMissing(part.toolsOfSomeTests);
-  if (missing !== '') return skip(`only some tests ran, because this machine lacks ${missing}`);
-  const skippedTests = readSkippedTests(stdout);
-  if (skippedTests.length === 0) return { outcome: 'passed' };
-  return /^0 passed, 0 failed/m.test(stdout)
-    ? skip(skippedTests.join('; '))
-    : { outcome: 'passed', skippedTests };
-}
-
-/** Reads the list of test/reporter.ts, without the tests that other parts run. */
-function readSkippedTests(stdout: string): string[] {
-  const lists = stdout.split(SKIPPED_HEADING).slice(1);
-  return lists
-    .flatMap((list) => (list.split('\n\n')[0] ?? '').split('\n'))
-    .map((line) => line.trim())
-    .filter(
-      (line) => line !== '' && !Object.values(LEFT_OUT).some((each) => line.startsWith(each)),
-    );
-}
-
-/** Reads the line of test/sim/main.ts, such as `failed seeds: 17 (retries), 40 (deadlines)`. */
-function readFailedSeeds(stdout: string): number[] {
-  const line = /^failed seeds: (.*)$/m.exec(stdout)?.[1] ?? '';
-  return Array.from(line.matchAll(/(\d+) \(/g), ([, seed]) => Number(seed));
+  write(
+    `${count('passed') + earlier.length} passed, ${count('failed')} failed, ${count('skipped')} skipped\n`,
+  );
+  return count('failed') === 0;
 }

@@ -15,29 +15,48 @@ export const readFoundSeeds = (file: string): FoundSeeds => JSON.parse(readFileS
 
 /** Adds the seeds that have found a fault to the part's fixed seeds. */
 export function withFoundSeeds(part: Part, found: FoundSeeds): Part {
-  if (part.seeds === undefined) return part;
-  const fixed = [part.seeds.fixed, ...(found[part.name] ?? [])].join(',');
-  return { ...part, seeds: { ...part.seeds, fixed } };
+  const seeds = [part.seeds ?? [], found[part.name] ?? []].flat();
+  return seeds.length === 0 ? part : { ...part, seeds: seeds.join(',') };
 }
 
-/** Returns the value of SEEDS for one run, such as `1..120,83610275..83610394`. */
-export function drawSeeds({ fixed, random = 0 }: NonNullable<Part['seeds']>): string {
-  if (random === 0) return fixed;
-  const first = randomInt(FIRST_RANDOM_SEED, LAST_RANDOM_SEED);
-  return `${fixed},${first}..${first + random - 1}`;
+/** One start of a part's command. Only a fuzzer has more than one round. */
+export interface Round {
+  /** The value of SEEDS, such as `7,1084` or `83610275..83610294`. */
+  readonly seeds: string | undefined;
+  readonly hasNewSeeds: boolean;
+}
+
+/** Yields a part's rounds. Ask for each round only when the previous round has ended. */
+export function* planRounds({ seeds, fuzzing }: Part, now: () => number): Generator<Round> {
+  if (fuzzing === undefined) return yield { seeds, hasNewSeeds: false };
+  const { minutes, seedsPerRound } = fuzzing;
+
+  const known = seeds === undefined ? [] : getSeeds(seeds);
+  while (known.length > 0)
+    yield { seeds: known.splice(0, seedsPerRound).join(','), hasNewSeeds: false };
+
+  const endsAt = now() + minutes * 60_000;
+  while (now() < endsAt) {
+    const first = randomInt(FIRST_RANDOM_SEED, LAST_RANDOM_SEED);
+    const last = first + seedsPerRound - 1;
+    yield { seeds: first === last ? `${first}` : `${first}..${last}`, hasNewSeeds: true };
+  }
 }
 
 /**
- * Adds the random seeds that have failed to the file, and returns those seeds. Otherwise the next
- * run would draw other seeds, and would pass although the fault is still there.
+ * Adds the new seeds that have failed to the file, and returns those seeds. Otherwise the next run
+ * would draw other seeds, and would pass although the fault is still there.
+ *
+ * The simulation prints a line such as `failed seeds: 17 (retries), 40 (deadlines)`. If the output
+ * has no such line, for example after a crash, all seeds of the round are kept.
  */
-export function keepFailedSeeds(file: string, part: Part, failed: readonly number[]): number[] {
-  if (!part.seeds?.random) return [];
-  const fixed = new Set(getSeeds(part.seeds.fixed));
-  const added = failed.filter((seed) => !fixed.has(seed));
-  if (added.length === 0) return [];
+export function keepFailedSeeds(file: string, part: Part, seeds: string, stdout: string): number[] {
+  const line = /^failed seeds: (.*)$/m.exec(stdout)?.[1] ?? '';
+  const named = Array.from(line.matchAll(/(\d+) \(/g), ([, seed]) => Number(seed));
+  const failed = named.length > 0 ? named : getSeeds(seeds);
+
   const found = readFoundSeeds(file);
-  const seeds = [...(found[part.name] ?? []), ...added];
-  writeFileSync(file, `${JSON.stringify({ ...found, [part.name]: seeds }, null, 2)}\n`);
-  return added;
+  const kept = [...(found[part.name] ?? []), ...failed];
+  writeFileSync(file, `${JSON.stringify({ ...found, [part.name]: kept }, null, 2)}\n`);
+  return failed;
 }

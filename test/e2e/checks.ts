@@ -1,22 +1,30 @@
-import { type ListParts, type Part, runTests } from '../checks/part.js';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { ALL_PAGES, type ListParts, type Part, runTests, type Tier } from '../checks/part.js';
 import { DOCKER } from '../checks/tools.js';
 import { listTests } from '../suites.js';
+import { packageRoot } from '../support/package-root.js';
 
 const listFiles = (): string[] =>
   listTests('e2e').map((path) => path.slice('test/'.length, -'.js'.length));
 
-const onPodman = (name: string, names: readonly string[]): Part => ({
+/** Whether a test names a page, or imports one of the helpers that read pages. */
+function readsPages(file: string): boolean {
+  const source = readFileSync(join(packageRoot(), `test/${file}.ts`), 'utf8');
+  return /\.md'|(pages|runbook)\.js'/.test(source);
+}
+
+const onPodman = (name: string, tier: Tier, names: readonly string[]): Part => ({
   name,
   what: `These tests of containers pass on Podman: ${names.join(', ')}.`,
-  tier: 'nightly',
+  tier,
+  guards: ['src/worker/executors/docker', 'test/engine'],
   command: runTests(
     names.map((each) => listFiles().find((file) => file.endsWith(`/${each}.test`)) ?? each),
     { concurrency: 3 },
   ),
   env: { TAP_TIMEOUT: '400', TEST_ENGINE: 'podman' },
   tools: ['root', 'podman'],
-  uses: ['test/chaos'],
-  reads: ['pages'],
 });
 
 export const listParts: ListParts = (size) => [
@@ -26,12 +34,19 @@ export const listParts: ListParts = (size) => [
     tier: 'ci',
     command: runTests(listFiles(), { concurrency: 2 }),
     env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
-    reads: ['pages'],
     toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
-    uses: ['test/browser', 'test/chaos'],
   },
-  onPodman('podman', ['containers', 'instances', 'images', 'engine-options']),
-  onPodman('podman-more', [
+  {
+    name: 'pages',
+    what: 'The commands and the code in the pages work. These tests are also a part of `e2e`.',
+    tier: 'rotation',
+    guards: [ALL_PAGES],
+    command: runTests(listFiles().filter(readsPages), { concurrency: 2 }),
+    env: { TAP_TIMEOUT: '400' },
+    toolsOfSomeTests: [...DOCKER, 'TEST_PYTHON'],
+  },
+  onPodman('podman', 'rotation', ['containers', 'instances', 'images', 'engine-options']),
+  onPodman('podman-more', 'gate', [
     'contract',
     'stopped-containers',
     'engine-stops',

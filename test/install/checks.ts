@@ -4,22 +4,24 @@ export const listParts: ListParts = () => [
   {
     name: 'readme',
     what: 'The examples of README.md are typed in an empty project with the packed file, and print what the page shows.',
-    tier: 'nightly',
+    tier: 'gate',
+    guards: ['src/cli', 'src/terminal', 'src/agent', 'README.md'],
     command: runTests(['install/readme.long']),
-    reads: ['pages'],
+    // The first page that people read must work on the oldest release that we support.
+    nodeRelease: 20,
   },
   {
     name: 'tutorial',
     what: 'docs/tutorial.md is followed with the packed file, and prints what the page shows.',
-    tier: 'nightly',
+    tier: 'gate',
+    guards: ['src/cli', 'src/terminal', 'docs/tutorial.md'],
     command: runTests(['install/tutorial.long']),
-    reads: ['pages'],
   },
   {
     name: 'install',
     what: 'The packed file is installed and used on each supported release of Node.js.',
-    tier: 'nightly',
+    tier: 'gate',
+    guards: ['src/build', 'package.json', 'package-lock.json', 'test/install'],
     command: runProgram('install/main'),
-    reads: ['pages'],
   },
 ];

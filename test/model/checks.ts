@@ -4,8 +4,8 @@ export const listParts: ListParts = () => [
   {
     name: 'model',
     what: 'The Raft core is model-checked over all orders of messages, crashes and syncs.',
-    tier: 'nightly',
+    tier: 'gate',
+    guards: ['raft', 'test/model'],
     command: runProgram('model/main'),
-    ignores: ['src', 'python', 'bench', 'deploy', 'examples'],
   },
 ];

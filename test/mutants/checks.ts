@@ -4,8 +4,8 @@ export const listParts: ListParts = () => [
   {
     name: 'mutants',
     what: 'Known bugs are put back one at a time, and a test or checker detects each bug.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['test/mutants', 'test/sim/checkers'],
     command: runProgram('mutants/main'),
-    reads: ['tests'],
   },
 ];

@@ -4,10 +4,18 @@ export const listParts: ListParts = () => [
   {
     name: 'queries',
     what: 'promtool evaluates every published alert and query on the metrics of the situation that it is for.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: [
+      'src/metrics',
+      'src/manager/metrics',
+      'deploy/prometheus',
+      'deploy/grafana',
+      'test/queries',
+      'docs/guides/queues.md',
+      'docs/operations/metrics.md',
+      'docs/operations/runbook.md',
+    ],
     command: runTests(['queries/queries.long']),
     tools: ['promtool'],
-    reads: ['pages'],
-    uses: ['test/sim'],
   },
 ];

@@ -7,6 +7,5 @@ export const listParts: ListParts = () => [
     tier: 'ci',
     command: runTests(['refusals/main']),
     env: { TAP_TIMEOUT: '400' },
-    reads: ['tests'],
   },
 ];

@@ -7,7 +7,15 @@ export const listParts: ListParts = (size) => [
     tier: 'ci',
     command: runTests(['restarts/restarts.long'], { timeoutMinutes: 120 }),
     env: { TAP_TIMEOUT: '0' },
-    seeds: { fixed: firstSeeds(size, 50, 50) },
-    uses: ['test/sim'],
+    seeds: firstSeeds(size, 50, 50),
+  },
+  {
+    name: 'fuzz-calls',
+    what: 'The check of `random-calls` also passes with new seeds.',
+    tier: 'rotation',
+    guards: ['src/cluster', 'src/model', 'test/restarts'],
+    command: runTests(['restarts/restarts.long']),
+    env: { TAP_TIMEOUT: '0' },
+    fuzzing: { minutes: Number(size(3, 10)), seedsPerRound: 1 },
   },
 ];

@@ -1,61 +1,77 @@
-import { firstSeeds, type ListParts, runProgram, runTests } from '../checks/part.js';
+import {
+  firstSeeds,
+  type ListParts,
+  type Part,
+  REPLICATION,
+  runProgram,
+  runTests,
+} from '../checks/part.js';
 
-const NOT_SIMULATED = [
-  'src/cli',
-  'src/installer',
-  'src/dashboard',
-  'deploy',
-  'examples',
-  'test/e2e',
-];
+const SIMULATED = [...REPLICATION, 'src/scheduler', 'src/manager/leadership', 'test/sim'];
+
+const SHORT = ['--faults-ms', '500'];
+const DISKS = ['--profile', 'disks', '--faults-ms', '500'];
+const UPGRADES = ['--profile', 'upgrades', '--faults-ms', '1500'];
+
+/** The night mostly waits, for about 24 minutes. The four fuzzers use one core during that time. */
+const fuzz = (kind: string, flags: readonly string[], seedsPerRound: number): Part => ({
+  name: `fuzz-${kind}`,
+  what: `The simulation of \`sim-${kind}\` also passes with new seeds.`,
+  tier: 'gate',
+  guards: SIMULATED,
+  command: runProgram('sim/main', '--jobs', '1', ...flags),
+  fuzzing: { minutes: 4, seedsPerRound },
+  runsBeside: 'night',
+});
 
 export const listParts: ListParts = (size) => [
   {
     name: 'sim-short',
     what: 'Simulated clusters keep every promise through a short burst of faults.',
     tier: 'ci',
-    command: runProgram('sim/main', '--faults-ms', '500'),
-    seeds: { fixed: firstSeeds(size, 120, 2000), random: 120 },
-    ignores: NOT_SIMULATED,
+    command: runProgram('sim/main', ...SHORT),
+    // Only a long campaign checks that every expected kind of event has happened.
+    seeds: firstSeeds(size, 120, 2000),
   },
   {
     name: 'sim-long',
     what: 'Simulated clusters keep every promise through longer faults.',
     tier: 'ci',
     command: runProgram('sim/main'),
-    seeds: { fixed: firstSeeds(size, 6, 40), random: 6 },
-    ignores: NOT_SIMULATED,
+    seeds: firstSeeds(size, 6, 40),
   },
   {
     name: 'sim-disks',
     what: 'Simulated clusters are founded, disks are lost, copied and put back, and managers come and go.',
     tier: 'ci',
-    command: runProgram('sim/main', '--profile', 'disks', '--faults-ms', '500'),
-    seeds: { fixed: firstSeeds(size, 50, 500), random: 50 },
-    ignores: NOT_SIMULATED,
+    command: runProgram('sim/main', ...DISKS),
+    seeds: firstSeeds(size, 50, 50),
   },
   {
     name: 'sim-upgrades',
     what: 'Simulated managers switch back and forth between two builds.',
     tier: 'ci',
-    command: runProgram('sim/main', '--profile', 'upgrades', '--faults-ms', '1500'),
-    seeds: { fixed: firstSeeds(size, 50, 500), random: 50 },
-    ignores: NOT_SIMULATED,
+    command: runProgram('sim/main', ...UPGRADES),
+    seeds: firstSeeds(size, 50, 50),
   },
+  fuzz('short', SHORT, 20),
+  fuzz('long', [], 3),
+  fuzz('disks', DISKS, 20),
+  fuzz('upgrades', UPGRADES, 10),
   {
     name: 'sim-storm',
     what: 'Simulated clusters meet all kinds of faults at once.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: SIMULATED,
     command: runProgram('sim/main', '--profile', 'storm'),
-    seeds: { fixed: firstSeeds(size, 3, 10), random: 3 },
-    ignores: NOT_SIMULATED,
+    fuzzing: { minutes: Number(size(3, 10)), seedsPerRound: 2 },
   },
   {
     name: 'sim-prefetch',
     what: 'Simulated workers prefetch a backlog of quick tasks under each kind of fault.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: SIMULATED,
     command: runTests(['sim/prefetch.test'], { timeoutMinutes: 60 }),
     env: { PREFETCH_SEEDS: size(12, 60) },
-    ignores: NOT_SIMULATED,
   },
 ];

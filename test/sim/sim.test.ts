@@ -13,7 +13,7 @@ import { getSeeds } from './seeds.js';
 
 t.setTimeout(600_000);
 
-/** Only a few seeds of each kind. `make check TIER=release` runs thousands. */
+/** Only a few seeds of each kind. `make check ONLY=sim-short FULL=1` runs thousands. */
 const SEEDS = [
   { what: 'short', faultsMs: 500, seeds: '1..24' },
   { what: 'long', faultsMs: 5000, seeds: '1..2' },

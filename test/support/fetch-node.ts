@@ -37,10 +37,3 @@ export function fetchNode(release: number, platform = process.platform): string 
   );
   return status === 0 ? bin : null;
 }
-
-/** Prints that folder, for `make check ONLY=newest-node`. */
-if (process.argv[1] === import.meta.filename) {
-  const bin = fetchNode(Number(process.argv[2]));
-  if (bin === null) process.exitCode = 1;
-  else process.stdout.write(`${bin}\n`);
-}

@@ -10,6 +10,5 @@ export const listParts: ListParts = () => [
       '-c',
       'diff <(npx --no-install tap list | sort) <(ls dist/groups/*.test.js | sort) && npx --no-install tap test/install/lock.test.ts dist/test/exact-tap.test.js',
     ],
-    reads: ['tests'],
   },
 ];

@@ -1,33 +1,36 @@
-import { type ListParts, runTests } from '../../checks/part.js';
+import { ALL_PAGES, type ListParts, runTests } from '../../checks/part.js';
 import { DOCKER } from '../../checks/tools.js';
 
 export const listParts: ListParts = () => [
   {
     name: 'backups-garage',
     what: 'A cluster backs up to Garage, loses its leader during an upload, and is restored from the store.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/backups', 'src/manager/backup'],
     command: runTests(['e2e/backups/garage.long']),
     tools: ['garage', 'age-keygen'],
   },
   {
     name: 'backups-guide',
     what: 'The commands of the guide to backups in a store work as they are written.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/backups', 'src/manager/backup', ALL_PAGES],
     command: runTests(['e2e/backups/guide.long']),
     tools: ['garage', 'age-keygen'],
-    reads: ['pages'],
   },
   {
     name: 'volumes-postgres',
     what: 'PostgreSQL loses its machine under load, and one command restores it on another, in a container and as a program.',
-    tier: 'nightly',
+    tier: 'gate',
+    guards: ['src/backups', 'src/manager/backup', 'src/worker/volumes'],
     command: runTests(['e2e/backups/postgres.long']),
     tools: [...DOCKER, 'postgres', 'minio', 'sqlite3'],
   },
   {
     name: 'volumes-kills',
     what: 'The worker and the leader are killed in each phase of a backup and of a restore of a volume.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/backups', 'src/manager/backup', 'src/worker/volumes'],
     command: runTests(['e2e/backups/volume-kills.long']),
     tools: ['garage', 'sqlite3'],
   },

@@ -10,7 +10,7 @@ t.setTimeout(0);
 
 /**
  * The leader is killed again and again while clients submit and workers work.
- * `make check ONLY=leader-kills` kills 6 leaders, or 20 with `TIER=release`.
+ * `make check ONLY=leader-kills` kills 6 leaders, or 20 with `FULL=1`.
  */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;

@@ -5,14 +5,16 @@ export const listParts: ListParts = () => [
   {
     name: 'engine-outages',
     what: 'While Docker is down, names resolve, exits show, an alert is raised, and a worker can stop.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/worker/executors/docker'],
     command: runTests(['e2e/containers/engine-outages.long']),
     tools: DOCKER,
   },
   {
     name: 'full-image-disk',
     what: 'Releases keep succeeding on a disk that holds only a few of their images.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/worker/executors/docker'],
     command: runTests(['e2e/containers/full-image-disk.long']),
     tools: [...DOCKER, 'docker-registry'],
   },

@@ -5,15 +5,16 @@ export const listParts: ListParts = () => [
   {
     name: 'secrets',
     what: 'Secrets pass through rotations, crashes and restores with a real PostgreSQL and registry, and nothing shows a value.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/manager/keys', 'src/cluster/commands/secrets.ts', 'src/worker/executors/mask.ts'],
     command: runTests(['e2e/services/secrets.long']),
     tools: [...DOCKER, 'postgres', 'docker-registry'],
-    reads: ['pages'],
   },
   {
     name: 'worker-stop',
     what: 'A worker that is told to stop keeps its instance until the replacement serves.',
-    tier: 'nightly',
+    tier: 'rotation',
+    guards: ['src/worker'],
     command: runTests(['e2e/services/worker-stop.long']),
   },
 ];

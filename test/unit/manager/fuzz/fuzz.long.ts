@@ -1,15 +1,16 @@
-/** The long run of fuzz/fuzz.ts. SEED=N runs only that seed. */
+/** The long run of fuzz/fuzz.ts. SEEDS=2..4 chooses the seeds. */
 import t from '../../../exact-tap.js';
+import { getSeeds } from '../../../sim/seeds.js';
 import { fuzz } from './fuzz.js';
 
 t.setTimeout(0);
 
-const { SEED, LONG } = process.env;
+const seeds = getSeeds(process.env['SEEDS'] ?? '2');
 /** A seed takes over 20 minutes on a busy machine. This limit is only there to end a seed that hangs. */
 const TIMEOUT_MS = 3_600_000;
 
-if (SEED !== undefined || LONG !== '1') {
-  const seed = Number(SEED ?? 2);
+if (seeds.length === 1) {
+  const seed = Number(seeds[0]);
   t.test(`no input stops a manager, seed ${seed}`, { timeout: TIMEOUT_MS }, (t) =>
     fuzz(t, seed, 100),
   );
@@ -18,8 +19,8 @@ if (SEED !== undefined || LONG !== '1') {
   // in a process of its own. Without NODE_TEST_CONTEXT, such a process reports to us in TAP.
   t.jobs = 3;
   const { NODE_TEST_CONTEXT: _, ...inherited } = process.env;
-  for (let seed = 2; seed <= 21; seed++) {
-    const options = { env: { ...inherited, SEED: String(seed) }, timeout: TIMEOUT_MS };
+  for (const seed of seeds) {
+    const options = { env: { ...inherited, SEEDS: String(seed) }, timeout: TIMEOUT_MS };
     t.spawn(process.execPath, [import.meta.filename], options, `seed ${seed}`);
   }
 }

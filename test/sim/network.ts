@@ -60,6 +60,8 @@ export class Network {
   faults: NetworkFaults = NO_FAULTS;
   /** Whether the peers of a manager that ends find its port closed. */
   reportsDeaths = false;
+  /** Whether a worker's attempt to connect is repeated during a cut, as TCP repeats its SYN. */
+  repeatsConnects = false;
   /**
    * Up to this time messages between managers may still be held up by faults from before the heal.
    */

@@ -46,6 +46,9 @@ export const simDial =
   (address, events) =>
     new SimSocket(network, process, endpoint, servers.get(address) ?? null, events);
 
+/** RFC 6298, section 2.1. */
+const FIRST_SYN_TIMEOUT_MS = 1000;
+
 class SimSocket implements Socket {
   readonly #network: Network;
   readonly #worker: Process;
@@ -84,8 +87,19 @@ class SimSocket implements Socket {
       );
       return;
     }
-    const to = server.endpoint;
-    if (network.isCut(from, to) || network.isCut(to, from)) return;
+    this.#connect(server, FIRST_SYN_TIMEOUT_MS);
+  }
+
+  #connect(server: Server, retryMs: number): void {
+    const [network, worker, events] = [this.#network, this.#worker, this.#events];
+    const [from, to] = [this.#from, server.endpoint];
+    if (this.#closed) return;
+    if (network.isCut(from, to) || network.isCut(to, from)) {
+      if (network.repeatsConnects)
+        worker.at(retryMs, 'connect', () => this.#connect(server, 2 * retryMs));
+      return;
+    }
+
     this.#unsubscribers.push(worker.onEnd(() => this.#hangUp()));
     this.#unsubscribers.push(
       server.process.onEnd(() => {

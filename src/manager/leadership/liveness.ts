@@ -18,9 +18,10 @@
  * - Under a new leader, a node gets a full lease, because the node must first find that leader. A
  *   node that was already silent under the previous leader gets half a lease. In both cases the
  *   node gets a full lease again while it is waiting for its turn to register (`deferLease`).
- * - If a lease expires while more than half of all nodes, and at least three, have sent nothing for
- *   half a lease, the cause is probably the network. The leader then declares no node lost for up
- *   to `outageGraceMs`, and the nodes that return keep their tasks.
+ * - If more than half of all nodes, and at least three, have sent nothing for half a lease, the
+ *   cause is probably the network. We call that an *outage*. Every node that has not been heard
+ *   since the outage gets `outageGraceMs` on top of its lease, however many others have returned.
+ *   The time counts from the node's own last heartbeat, so further outages cannot hide a dead node.
  *
  * Leases exist only in the leader's memory. Reasons: docs/decisions/failover.md#leader-handoff.
  */
@@ -31,7 +32,7 @@ import type { MonotonicTime } from '../../model/time.js';
 export interface LivenessOptions {
   /** A node is lost if it is silent for this long. */
   readonly leaseMs: number;
-  /** The maximum duration of the outage grace period. */
+  /** How much longer a node may stay silent if an outage has interrupted its heartbeats. */
   readonly outageGraceMs: number;
 }
 
@@ -51,6 +52,15 @@ interface Declaration {
   seenSince: boolean;
   /** In lease time; infinite while the declaration is being proposed. */
   retryAt: number;
+}
+
+interface Outage {
+  /** The last time at which most nodes were silent, in lease time. */
+  readonly lastedUntil: number;
+  /** The largest number of nodes that were silent at once. */
+  readonly silentCount: number;
+  /** The number of nodes when the outage began. */
+  readonly nodeCount: number;
 }
 
 /** The pause after a declaration that could not be committed. */
@@ -83,10 +93,9 @@ export class Liveness {
   readonly #leases = new Map<NodeId, Lease>();
   readonly #declared = new Map<NodeId, Declaration>();
   #stalledMs = 0;
-  #graceStartedAt: number | null = null;
-  /** Set when the outage grace period has run out. Cleared once no lease is expired. */
-  #graceExpired = false;
-  #silentCount = 0;
+  /** The latest outage, until every node has either returned or been declared lost. */
+  #outage: Outage | null = null;
+  #inOutageGrace = false;
 
   constructor(options: LivenessOptions) {
     this.#options = options;
@@ -199,19 +208,34 @@ export class Liveness {
   }
 
   #newlyLost(leaseTime: number): { nodeId: NodeId; session: Session }[] {
-    const first = oldestLease(this.#leases);
-    if (first === null || leaseTime - first.lastSeenAt < this.#options.leaseMs) {
-      this.#graceStartedAt = null;
-      this.#silentCount = 0;
+    const { leaseMs, outageGraceMs } = this.#options;
+    const cutoff = leaseTime - leaseMs * OUTAGE_SILENCE;
+    this.#inOutageGrace = false;
 
-      this.#graceExpired = false;
+    const oldest = oldestLease(this.#leases);
+    if (oldest === null || oldest.lastSeenAt > cutoff) {
+      this.#outage = null;
       return [];
     }
-    if (this.#updateOutageGrace(leaseTime)) return [];
+
+    // An outage must be noticed before the first lease expires. By that time most nodes may be
+    // back, while the others are still reconnecting.
+    const silentCount = this.#countSilent(cutoff);
+    if (this.#isMassOutage(silentCount))
+      this.#outage = {
+        lastedUntil: leaseTime,
+        silentCount: Math.max(silentCount, this.#outage?.silentCount ?? 0),
+        nodeCount: this.#outage?.nodeCount ?? this.#leases.size,
+      };
+
     const lost: { nodeId: NodeId; session: Session }[] = [];
     for (const [nodeId, lease] of this.#leases) {
-      if (leaseTime - lease.lastSeenAt < this.#options.leaseMs) break;
-      if (lost.push({ nodeId, session: lease.session }) === MAX_LOSSES_AT_ONCE) break;
+      const silentMs = leaseTime - lease.lastSeenAt;
+      if (silentMs < leaseMs || lost.length === MAX_LOSSES_AT_ONCE) break;
+
+      const hasGrace = this.#isSilentSinceOutage(lease) && silentMs < leaseMs + outageGraceMs;
+      if (hasGrace) this.#inOutageGrace = true;
+      else lost.push({ nodeId, session: lease.session });
     }
     return lost;
   }
@@ -226,8 +250,8 @@ export class Liveness {
 
   /**
    * Returns the sessions that this leader has seen before, and not for a third of a lease or more.
-   * Returns none while so many are silent that the cause is probably near this manager. PERF:
-   * iterates over silent nodes only.
+   * Leaves out the nodes whose silence an outage explains, so the next leader gives them a full
+   * lease. PERF: iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
     const leaseTime = nowMs - this.#stalledMs;
@@ -236,6 +260,7 @@ export class Liveness {
     const sessions: Session[] = [];
     for (const lease of this.#leases.values()) {
       if (lease.lastSeenAt > cutoff) break;
+      if (this.#isSilentSinceOutage(lease)) continue;
       if (lease.seenByLeader || lease.wasSilent) sessions.push(lease.session);
     }
     for (const declaration of this.#declared.values())
@@ -250,15 +275,15 @@ export class Liveness {
     return lastSeenAt + this.#options.leaseMs * HANDOFF_SILENCE - (nowMs - this.#stalledMs);
   }
 
-  /** Whether no node is declared lost for now, because many are silent. */
+  /** Whether a node whose lease has expired is being spared because of an outage. */
   get inOutageGrace(): boolean {
-    return this.#graceStartedAt !== null;
+    return this.#inOutageGrace;
   }
 
   /** A text for users while the outage grace period is on, else null. */
   warning(): string | null {
-    if (this.#graceStartedAt === null) return null;
-    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of a network problem near this manager, so none of these nodes will be declared lost for up to ${this.#options.outageGraceMs} ms`;
+    if (this.#outage === null || !this.#inOutageGrace) return null;
+    return `${this.#outage.silentCount} of ${this.#outage.nodeCount} nodes fell silent at once, probably because of a network problem near this manager, so none of these nodes will be declared lost for up to ${this.#options.outageGraceMs} ms`;
   }
 
   #countSilent(cutoff: number): number {
@@ -274,19 +299,8 @@ export class Liveness {
     return silent >= MIN_OUTAGE_NODES && silent * 2 > this.#leases.size + this.#declared.size;
   }
 
-  #updateOutageGrace(leaseTime: number): boolean {
-    const silent = this.#countSilent(leaseTime - this.#options.leaseMs * OUTAGE_SILENCE);
-    this.#silentCount = silent;
-    if (!this.#isMassOutage(silent)) {
-      this.#graceStartedAt = null;
-      return false;
-    }
-    if (this.#graceExpired) return false;
-    this.#graceStartedAt ??= leaseTime;
-    if (leaseTime - this.#graceStartedAt < this.#options.outageGraceMs) return true;
-    this.#graceStartedAt = null;
-    this.#graceExpired = true;
-    return false;
+  #isSilentSinceOutage(lease: Lease): boolean {
+    return this.#outage !== null && lease.lastSeenAt <= this.#outage.lastedUntil;
   }
 }
 

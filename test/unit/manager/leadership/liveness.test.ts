@@ -177,7 +177,17 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   say(staggered, 0, 3, 5800);
   t.same(staggered.due(6460), [], 'seven of ten have been silent for more than half a lease');
   say(staggered, 3, 8, 7000);
-  t.equal(staggered.due(7360).length, 2, 'five returned, so the rest are lost');
+  t.same(staggered.due(7360), [], 'five have returned, and the other two still have time');
+  t.same(staggered.silent(7360), [], 'a new leader would give those two a full lease');
+  say(staggered, 0, 9, 13_000);
+  t.same(staggered.due(13_349), []);
+  t.same(names(staggered.due(13_350)), ['n9'], 'two leases after its last heartbeat');
+  const brief = make(6);
+  brief.due(4000);
+  say(brief, 0, 5, 5000);
+  t.same(brief.due(6000), [], 'an outage also counts if most return before any lease expires');
+  say(brief, 1, 5, 10_000);
+  t.same(names(brief.due(11_000)), ['n0'], 'a node that dies after its return has no grace');
   const back = make(5);
   t.equal(back.due(6000).length, 0);
   say(back, 0, 5, 6500);
@@ -221,9 +231,9 @@ t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (
   });
   t.same({ read, lost }, { read: 100, lost: 0 });
   t.equal(
-    entriesRead(() => liveness.due(1_000_000)),
-    10_001,
-    'the counter does see the brake, which reads all nodes',
+    entriesRead(() => liveness.due(6000)),
+    20_001,
+    'the counter does see the brake, which reads all nodes twice',
   );
 });
 

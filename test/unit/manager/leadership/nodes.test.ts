@@ -160,7 +160,12 @@ t.test(
     ]);
     await heartbeat(all.slice(0, 8));
     await sim.elapse(1000);
-    t.same(lost(), ['n9', 'n10'], 'four returned, so the other two are lost as usual');
+    t.same(lost(), [], 'four have returned, and the other two still have time');
+    for (let at = 0; at < 4; at += 1) {
+      await sim.elapse(1000);
+      await heartbeat(all.slice(0, 8));
+    }
+    t.same(lost(), ['n9', 'n10'], 'those two are lost after their second lease');
     t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [{ code: 'nodeLost' }]);
 
     for (let at = 0; at < 13; at += 1) {

@@ -8,7 +8,7 @@ import type { Handlers, NameOf, StepContext } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
-import { type CodeOwner, getCurrentOwner } from '../worker/executors/handler/code-owner.js';
+import { getCurrentOwner } from '../worker/executors/handler/code-owner.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
 import type { WorkerOptions } from '../worker/options.js';
 import { Worker } from '../worker/worker.js';
@@ -81,7 +81,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   readonly #connections: MemoryConnection[] = [];
   /** The handlers that the clock waits for, by epoch. */
   readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
-  readonly #activities = new WeakMap<CodeOwner, Activity>();
+  /** By epoch, because the call of a batch counts as an activity of the batch's first attempt. */
+  readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
   readonly #faults: string[] = [];
   /** For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost. */
@@ -311,13 +312,13 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   async #track<Value>(kind: keyof Activity, work: () => Promise<Value>): Promise<Value> {
     const owner = getCurrentOwner();
     if (owner === null) return work();
-    const activity = this.#activities.get(owner) ?? {
+    const activity = this.#activities.get(owner.epoch) ?? {
       handlers: 0,
       steps: 0,
       sleeps: 0,
       backoffs: 0,
     };
-    this.#activities.set(owner, activity);
+    this.#activities.set(owner.epoch, activity);
     const count = (change: number): void => {
       activity[kind] += change;
       if (Math.max(activity.handlers, activity.steps) > activity.sleeps + activity.backoffs)

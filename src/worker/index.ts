@@ -40,6 +40,12 @@ export type {
   RunningAttempt,
   StopReason,
 } from './executors/executor.js';
+export {
+  type BatchContext,
+  type BatchedHandler,
+  type BatchOptions,
+  batched,
+} from './executors/handler/batches/batched.js';
 export { defineHandlers } from './executors/handler/handler.js';
 export {
   type Middleware,

@@ -7,6 +7,7 @@ import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { listAllowed } from './create-executors.js';
 import { createHandlers } from './create-handlers.js';
+import { refuseBatchesOfOne, warnOfShortBatches } from './executors/handler/batches/slots.js';
 import { fingerprint, type HandlerInfo } from './executors/handler/describe.js';
 import type { HandlerSet, HandlerSets } from './executors/handler/sets.js';
 import {
@@ -26,6 +27,7 @@ interface OfferedHandlersDeps {
   readonly attempts: Attempts;
   readonly clock: Clock;
   readonly logger: Logger;
+  readonly getSlots: () => number;
   readonly isStopping: () => boolean;
   readonly onChange: () => void;
   /** Registers again, and resolves when all earlier assignments have arrived. */
@@ -53,8 +55,22 @@ export class OfferedHandlers {
 
   /** Offers the worker's first handlers. Later changes are read from `sets`, if it has any. */
   setLoaded(info: HandlerInfo, sets: HandlerSets | undefined): void {
+    this.#checkBatches(info);
     this.#loaded = sets ?? { info };
     this.#capabilities = toCapabilities(info, this.#deps.options);
+  }
+
+  /** Warns if the worker now has too few slots for a batch. A running worker is never refused. */
+  onSlotsChanged(): void {
+    const { getSlots, logger } = this.#deps;
+    if (this.#loaded !== null) warnOfShortBatches(this.#loaded.info, getSlots(), logger);
+  }
+
+  #checkBatches(info: HandlerInfo): HandlerInfo {
+    const { getSlots, logger } = this.#deps;
+    refuseBatchesOfOne(info, getSlots());
+    warnOfShortBatches(info, getSlots(), logger);
+    return info;
   }
 
   /** Declares the handlers again, after they or their limits have changed. */
@@ -70,7 +86,8 @@ export class OfferedHandlers {
     const { handler, handlers, close } = createHandlers(options, clock, logger, () =>
       this.refresh(),
     );
-    const info = await handlers.catch((cause: Error) => {
+    const checked = handlers.then((info) => this.#checkBatches(info));
+    const info = await checked.catch((cause: Error) => {
       close();
       const message = `the handler module ${cause.message}`;
       throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });

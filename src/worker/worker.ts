@@ -229,12 +229,12 @@ export class Worker {
     };
     this.execUser = execUser;
     this.handlers = handlers.then((info) => {
-      this.#offered.setLoaded(info, sets);
       if (info.extraSlots && !this.#hasChosenSlots)
         this.#capacity = {
           ...this.#capacity,
           slots: Math.min(MAX_SLOTS, this.slots + info.extraSlots),
         };
+      this.#offered.setLoaded(info, sets);
       if (sets !== undefined)
         this.#offerControls(sets, {
           executor: others.handler as Executor,
@@ -304,6 +304,7 @@ export class Worker {
       attempts: this.#attempts,
       clock: this.#clock,
       logger: this.#logger,
+      getSlots: () => this.slots,
       isStopping: () => this.#stopping !== null,
       onChange: () => this.#session.reregister(),
       updateSpec: () => this.#updateSpec(),
@@ -447,6 +448,7 @@ export class Worker {
       );
     this.#hasChosenSlots = true;
     this.#capacity = { ...this.#capacity, slots };
+    this.#offered.onSlotsChanged();
     return this.#updateSpec();
   }
 

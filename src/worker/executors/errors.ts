@@ -144,6 +144,10 @@ shareAcrossCopies(SuspendedError, 'SuspendedError');
 
 export const isPostponement = (error: unknown): boolean => readDelay(error, POSTPONE) !== null;
 
+/** Whether the error is a PostponeError or a RetryAfterError. */
+export const asksForDelay = (error: unknown): boolean =>
+  isPostponement(error) || readDelay(error, RETRY_AFTER) !== null;
+
 /** The errors of input schemas. The same error from inside a handler is not a rejection. */
 export const schemaErrors = new WeakSet<object>();
 
@@ -345,7 +349,7 @@ export function readProperty(value: unknown, name: PropertyKey): unknown {
   }
 }
 
-function isNonRetryable(error: unknown): boolean {
+export function isNonRetryable(error: unknown): boolean {
   try {
     return isError(error) && (error as { readonly nonRetryable?: unknown }).nonRetryable === true;
   } catch {

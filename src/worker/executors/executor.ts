@@ -183,6 +183,8 @@ export interface Executor {
   readonly preflight?: Executor['start'];
   /** Unless this returns null, the attempt waits for the reservation, and is started through it. */
   reserve?(assignment: Assignment): Reservation | null;
+  /** Says that no more tasks are coming, so running attempts must not wait for a batch to fill. */
+  drain?(): void;
 }
 
 /** What an attempt needs before it begins, such as a free process. Its timeout does not run yet. */

@@ -331,6 +331,7 @@ export class Attempts {
     for (const attempt of this.#byEpoch.values())
       if (attempt.assignment.run.type === 'handler')
         openHistory(attempt, this.#options).onWorkerClosing();
+    if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
     if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
     this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
     this.#drainsOnlyTasks = false;

@@ -13,7 +13,7 @@ import { packageRoot } from '../../support/package-root.js';
  * error.
  */
 const SNIPPETS = `
-import { defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
+import { batched, defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
 import type { UIMessage } from 'ai';
 import * as v from 'valibot';
 import { z } from 'zod';
@@ -35,6 +35,19 @@ const jobs = defineHandlers({
 });
 
 const client = new QuorateClient<typeof jobs>({ managers: [] });
+
+const bulk = defineHandlers({
+  insert: batched({ size: 9, wait: 1, async run(_rows: { id: number }[], { signal }) { signal.throwIfAborted(); } }),
+  measure: batched({ size: 9, wait: 1, input: z.string().default(''), run: (texts) => texts.map((text) => text.length || new Error()) }),
+  greet: batched({ size: 9, wait: 1, run: async (names: string[]) => names.map((name) => ({ name, message: 'hello' })) }),
+});
+const bulkClient = new QuorateClient<typeof bulk>({ managers: [] });
+export const inserted: null = await bulkClient.run('insert', { id: 1 });
+(await bulkClient.run('measure', undefined)).toFixed();
+(await bulkClient.run('measure', 'text')).message; // TS2339
+(await bulkClient.run('greet', 'Ada')).message.trim();
+await bulkClient.run('insert', 'text'); // TS2345
+batched({ size: 9, wait: 1, run: (rows: string[]) => rows.length }); // TS2769
 
 const { width, at, note } = await client.run('resize', { path: 'a.jpg' });
 export const typed: [number, string, string | undefined] = [width, at, note];

@@ -13,7 +13,7 @@ export interface CodeOwner {
   onUncaughtError(error: unknown): void;
   /** Its run has ended, and its steps have thrown a SuspendedError. */
   readonly hasRejectedSteps?: boolean;
-  /** Set by a test cluster, whose clock must move while the attempt only waits for a step's backoff. */
+  /** Set by a test cluster, whose clock must move while the attempt only waits for a backoff or a batch. */
   onIdleChanged?: ((isIdle: boolean) => void) | undefined;
 }
 
@@ -24,3 +24,9 @@ export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(atte
 
 /** Returns the attempt whose code is running, or null if there is none or the context is lost. */
 export const getCurrentOwner = (): CodeOwner | null => owner.getStore() ?? null;
+
+/**
+ * The key under which a handler's context holds its attempt. The symbol is global, because the
+ * `quorate` command and a handler module each have a copy of this code.
+ */
+export const ATTEMPT = Symbol.for('quorate.attempt');

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CheckedHandler, Handlers } from '../../../protocol/handlers.js';
+import { getBatchSize } from './batches/batched.js';
 
 /** What the cluster needs to know about a worker's handlers. */
 export interface HandlerInfo {
@@ -9,6 +10,8 @@ export interface HandlerInfo {
   readonly concurrency: { readonly [name: string]: number };
   /** A fingerprint of each input schema, by handler. */
   readonly schemas: { readonly [name: string]: string };
+  /** The `size` of each batched handler. Only the worker itself uses these sizes. */
+  readonly batchSizes?: { readonly [name: string]: number };
   /** What processes that run many tasks at once add to the default slots of the worker. */
   readonly extraSlots?: number;
 }
@@ -53,10 +56,16 @@ function inheritsMethods(object: object): boolean {
 export function describeHandlers(handlers: Handlers): HandlerInfo {
   const concurrency: Record<string, number> = {};
   const schemas: Record<string, string> = {};
+  const batchSizes: Record<string, number> = {};
+
   for (const [name, handler] of Object.entries(handlers)) {
     if (typeof handler === 'function') continue;
     const { input, concurrency: max } = handler;
     if (input !== undefined) schemas[name] = fingerprint(input);
+
+    const batchSize = getBatchSize(handler);
+    if (batchSize !== undefined) batchSizes[name] = batchSize;
+
     if (max === undefined) continue;
     if (!Number.isInteger(max) || max < 1 || max > MAX_CONCURRENCY)
       throw new RangeError(
@@ -64,7 +73,8 @@ export function describeHandlers(handlers: Handlers): HandlerInfo {
       );
     concurrency[name] = max;
   }
-  return { names: Object.keys(handlers), concurrency, schemas };
+
+  return { names: Object.keys(handlers), concurrency, schemas, batchSizes };
 }
 
 /** A hash of a value's data and source code. It is only a hint: closures are invisible. */

@@ -7,6 +7,7 @@ import { describeThrown } from '../errors.js';
 import type { OutputStream } from '../exec/launcher.js';
 import type { ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
 import { AttemptOutput } from '../output.js';
+import { refuseBatchesInThreads } from './batches/slots.js';
 import { getCurrentOwner } from './code-owner.js';
 import { describeHandlers } from './describe.js';
 import { createHandlerExecutor } from './handler.js';
@@ -117,7 +118,10 @@ async function serve(): Promise<void> {
       emit({ type: 'end', end: outcome });
     });
   });
-  emit({ type: 'ready', handlers: describeHandlers(handlers) });
+
+  const info = describeHandlers(handlers);
+  refuseBatchesInThreads(info);
+  emit({ type: 'ready', handlers: info });
 }
 
 function reportFaults(): void {

@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import { checkOptions } from '../../../client/check-options.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
@@ -56,7 +57,9 @@ import {
 import { SecretMask } from '../mask.js';
 import { collectResults, requireKept, streamResults } from '../results.js';
 import { abortAndWatch, peekReason } from './abort.js';
-import { type CodeOwner, runAs } from './code-owner.js';
+import type { BatchSettings } from './batches/batched.js';
+import { Batcher } from './batches/batcher.js';
+import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
 import { checkHandlers } from './describe.js';
 import { checkJsonLoss, isCollection } from './json-loss.js';
 import {
@@ -146,7 +149,10 @@ export function createHandlerExecutor(options: {
       },
     ]),
   );
+  const batcher = new Batcher(options.clock);
+
   return {
+    drain: () => batcher.drain(),
     start(
       assignment: Assignment,
       hooks: ExecutorHooks,
@@ -172,7 +178,7 @@ export function createHandlerExecutor(options: {
         const message = `the input cannot be read: ${(error as Error).message}`;
         return finishedAttempt(codedFailure('invalidPayload', message, { nonRetryable: true }));
       }
-      return new HandlerAttempt(assignment, handler, input, hooks, resources, options);
+      return new HandlerAttempt(assignment, handler, input, hooks, resources, batcher, options);
     },
   };
 }
@@ -180,7 +186,6 @@ export function createHandlerExecutor(options: {
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
 const streamNoResults: HandlerContext['streamResults'] = () => streamResults(undefined);
 
-const ATTEMPT = Symbol('attempt');
 interface OfAttempt {
   [ATTEMPT]: HandlerAttempt;
 }
@@ -204,6 +209,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #assignment: Assignment;
   readonly #hooks: ExecutorHooks;
   readonly #resources: AttemptResources;
+  readonly #batcher: Batcher;
   readonly #clock: Clock;
   readonly #logger: Logger;
   readonly #maxBlockMs: number;
@@ -222,6 +228,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #timer: Timer | null = null;
   /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
   #uncancelledController: AbortController | null = null;
+  /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
+  #batchController: AbortController | null = null;
   readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
   /** The input as the handler's schema has parsed it. It is stored when the first step begins. */
@@ -235,11 +243,13 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     input: unknown,
     hooks: ExecutorHooks,
     resources: AttemptResources,
+    batcher: Batcher,
     options: Parameters<typeof createHandlerExecutor>[0],
   ) {
     this.#assignment = assignment;
     this.#hooks = hooks;
     this.#resources = resources;
+    this.#batcher = batcher;
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
@@ -293,6 +303,38 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       return next(input);
     };
     return withInput(name, schema, raw, capture, schemaErrors);
+  }
+
+  /** Adds this attempt to a batch, and returns the attempt's own result. */
+  joinBatch(settings: BatchSettings, input: unknown, context: HandlerContext): Promise<unknown> {
+    this.#batchController ??= new AbortController();
+    const stopped = this.#batchController.signal;
+    // Each halving of a large batch adds a listener.
+    setMaxListeners(0, stopped);
+
+    const reason = this.#finished ? 'superseded' : this.#stopReason;
+    if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
+
+    // A lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's own option.
+    const { maxAttempts, maxStepAttempts = maxAttempts } = this.#assignment;
+    const runsAtMostOnce = maxStepAttempts === 1;
+
+    const onStopNoticed = (): void => {
+      this.#noticedStop = true;
+    };
+    return new Promise((resolve, reject) => {
+      const item = {
+        input,
+        context,
+        owner: this,
+        runsAtMostOnce,
+        stopped,
+        onStopNoticed,
+        resolve,
+        reject,
+      };
+      this.#batcher.add(settings, item);
+    }).finally(() => this.onIdleChanged?.(false));
   }
 
   get taskId(): string {
@@ -529,6 +571,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     for (const controller of [this.#controller, this.#uncancelledController])
       if (controller !== null && peekReason(controller.signal) === undefined)
         runAs(this, () => abortAndWatch(controller, reason, onNoticed));
+    this.#batchController?.abort(reason);
   }
 
   leftover(): Promise<void> | null {

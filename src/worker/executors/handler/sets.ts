@@ -58,6 +58,10 @@ export class HandlerSets implements Executor {
     };
   }
 
+  drain(): void {
+    for (const { executor } of this.#offered) executor.drain?.();
+  }
+
   endIdle(): void {
     for (const { executor } of this.#offered) executor.endIdle?.();
   }
@@ -75,6 +79,7 @@ export class HandlerSets implements Executor {
       names: newest.map(([name]) => name),
       concurrency: collect((info) => info.concurrency),
       schemas: collect((info) => info.schemas),
+      batchSizes: collect((info) => info.batchSizes ?? {}),
     };
   }
 
@@ -90,6 +95,7 @@ export class HandlerSets implements Executor {
     this.#offered = this.#offered.filter((each) => each !== set);
     this.#withdrawn.push(set);
     this.#index();
+    set.executor.drain?.();
   }
 
   /** Closes a set that was withdrawn. */

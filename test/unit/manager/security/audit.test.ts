@@ -88,7 +88,7 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
     input: { body: { maxStateBytes: 2 ** 28 } },
     told: 'updateSettings settings.changed ',
   },
-  finishUpgrade: { input: {}, told: 'setVersion version.changed 5' },
+  finishUpgrade: { input: {}, told: 'setVersion version.changed 6' },
   startVerification: { input: {}, told: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },

@@ -43,6 +43,7 @@ import { TokensApi } from './resources/tokens.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
 import type { ApplyOptions } from './services.js';
+import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
 import { estimateBytes, SubmitBatcher, withPayload } from './submit-batcher.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
 
@@ -111,6 +112,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   readonly #batcher: SubmitBatcher;
   readonly #waiter: TaskWaiter;
   readonly #followers: Followers;
+  readonly #streams: StreamReader;
 
   /**
    * If `waitsEndInOutage` is set, a wait throws like any other call when no manager has responded
@@ -137,6 +139,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
     this.#waiter = new TaskWaiter(caller, waitsEndInOutage);
     this.#followers = new Followers(caller.context.clock);
+    this.#streams = new StreamReader(caller, this.#followers, waitsEndInOutage);
   }
 
   /**
@@ -314,6 +317,23 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         { ...this.caller.limitsFor(query.wait), ...(signal && { signal }) },
       );
     return readLog(fetchPage, options, this.caller.context.clock, this.#followers);
+  }
+
+  /**
+   * Reads the chunks that the task's steps pass to `emit`, from the beginning of the stream until the
+   * task has finished. You get each chunk of a try once and in order, even across a failover. If a
+   * step runs again, you get a `reset` for that step, followed by the chunks of the new try. The last
+   * event is `end`, also if the task has failed. Leaving the loop does not cancel the task.
+   *
+   * `Chunk` is the type that you expect the chunks to have. It is not checked.
+   * @throws QuorateError taskNotFound, also if the task is deleted while you are reading.
+   */
+  stream<Chunk = unknown>(
+    id: string,
+    options: StreamOptions = {},
+  ): AsyncGenerator<StreamEvent<Chunk>, void, undefined> {
+    checkOptions('stream', options, { follow: true, signal: true });
+    return this.#streams.read(id, options) as AsyncGenerator<StreamEvent<Chunk>>;
   }
 
   /**

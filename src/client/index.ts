@@ -94,6 +94,7 @@ export type { TokensApi } from './resources/tokens.js';
 export type { VolumesApi, VolumeTaskOptions } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
 export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
+export type { StreamEvent, StreamOptions } from './stream.js';
 export { toTaskId } from './task-id.js';
 export type { VerifyOptions } from './verify.js';
 export { type GetTaskOptions, type WaitOptions, WaitTimeoutError } from './wait.js';

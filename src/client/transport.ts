@@ -28,7 +28,7 @@ export interface HttpTransportOptions {
   readonly maxConnections?: number;
   /**
    * The most connections to each manager for long polls (`wait`). They have their own limit so that
-   * they cannot block short calls (default 256). The readers of logs have as many connections again.
+   * they cannot block short calls (default 256). The readers of logs and streams have as many connections again.
    */
   readonly maxPollConnections?: number;
   /** Such as `'2s'`, or milliseconds. Default: 2 s, and then 9 s for the TLS handshake. */
@@ -299,7 +299,7 @@ export class HttpTransport implements Transport {
 type PoolKind = 'short' | 'worker' | 'poll' | 'reader' | 'stream';
 
 /** A client may follow the output of hundreds of tasks, which must not delay its other calls. */
-const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog']);
+const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog', 'getStream']);
 
 /** The reports that a follower forwards must not wait behind forwarded submits. */
 function getPoolKind(name: RouteName, query: unknown): PoolKind {

@@ -21,11 +21,11 @@ const UNAVAILABLE_MS = 60_000;
 const MAX_COPIED_WAITS = 10;
 
 /** refused: the task must be polled by itself. expired: the deadline came first. */
-export type WaitOutcome = TaskView | 'refused' | 'expired';
+export type WaitOutcome<Result = TaskView> = Result | 'refused' | 'expired';
 
 interface Wait {
   readonly request: WaitRequest;
-  resolve(outcome: WaitOutcome): void;
+  resolve(outcome: WaitOutcome<unknown>): void;
   reject(error: unknown): void;
 }
 
@@ -57,7 +57,8 @@ class RemoteSet {
   }
 }
 
-export class WaitSet {
+/** `Result` is a page of a stream if the waits have a `streamCursor`, and otherwise the task. */
+export class WaitSet<Result = TaskView> {
   readonly #caller: Caller;
   readonly #context: RetryContext;
   readonly #waits = new Map<number, Wait>();
@@ -71,12 +72,12 @@ export class WaitSet {
     this.#context = { ...caller.context, transport: new OverlappingTransport(caller.context) };
   }
 
-  /** Resolves with the task when the wait is ready. Rejects as `getTask` does, or on an abort. */
+  /** Resolves with the result when the wait is ready. Rejects as `getTask` does, or on an abort. */
   wait(
     request: Omit<WaitRequest, 'key'>,
     deadlineAt: number,
     signal: AbortSignal | undefined,
-  ): Promise<WaitOutcome> {
+  ): Promise<WaitOutcome<Result>> {
     const { context } = this.#caller;
     const clock = context.clock.exact ?? context.clock;
     if (clock.nowMs() < this.#availableAt) return Promise.resolve('refused');
@@ -166,11 +167,11 @@ export class WaitSet {
     this.#schedule();
   }
 
-  #onResult({ key, task, error }: WaitResult): void {
+  #onResult({ key, task, stream, error }: WaitResult): void {
     const wait = this.#waits.get(key);
     // The request that removed it may have overtaken the one that added it.
     if (wait === undefined) this.#remote.removed.push(key);
-    else if (error === undefined) wait.resolve(task as TaskView);
+    else if (error === undefined) wait.resolve(stream ?? task);
     else if (error.code === 'overloaded') wait.resolve('refused');
     else wait.reject(fromProblem({ ...error, code: toErrorCode(error) }));
   }

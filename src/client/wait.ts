@@ -9,6 +9,7 @@ import type { Caller } from './caller.js';
 import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
 import { withTaskId } from './errors.js';
+import type { Managers } from './managers.js';
 import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
 
 /** The options of `getTask` and `workflows.get`. */
@@ -140,15 +141,10 @@ export class TaskWaiter {
       return outcome === 'refused' ? await this.#pollAlone(poll) : outcome;
     } catch (error) {
       if (!(error instanceof QuorateError) || error === poll.signal?.reason) throw error;
-      const isOutage = TIMED_OUT.has(error.code);
-      if (isOutage && this.#clock.nowMs() >= poll.deadlineAt) return 'expired';
-      if ((isOutage || error.code === 'taskNotFound') && managers.areAllForeign) {
-        const detail = `the wait for task ${poll.id} has ended, because the managers at these addresses now belong to another cluster (${managers.summary()}). Create a client with the addresses of the task's cluster`;
-        throw new QuorateError('wrongCluster', detail, null, { taskId: poll.id });
-      }
-      // A client that has never had a response probably has a wrong address.
-      if (isOutage && managers.hasResponded && !this.#endsInOutage) return 'outage';
-      throw withTaskId(error, poll.id);
+      if (TIMED_OUT.has(error.code) && this.#clock.nowMs() >= poll.deadlineAt) return 'expired';
+
+      throwUnlessOutage(error, poll.id, managers, this.#endsInOutage);
+      return 'outage';
     }
   }
 
@@ -180,6 +176,26 @@ export class TaskWaiter {
       polls.release();
     }
   }
+}
+
+/** For the error of a poll. Returns only if the caller should poll again until the outage is over. */
+export function throwUnlessOutage(
+  error: unknown,
+  taskId: string,
+  managers: Managers,
+  endsInOutage: boolean,
+): void {
+  if (!(error instanceof QuorateError)) throw error;
+
+  const isOutage = TIMED_OUT.has(error.code);
+  if ((isOutage || error.code === 'taskNotFound') && managers.areAllForeign) {
+    const detail = `the wait for task ${taskId} has ended, because the managers at these addresses now belong to another cluster (${managers.summary()}). Create a client with the addresses of the task's cluster`;
+    throw new QuorateError('wrongCluster', detail, null, { taskId });
+  }
+
+  // A client that has never had a response probably has a wrong address.
+  const shouldPollAgain = isOutage && managers.hasResponded && !endsInOutage;
+  if (!shouldPollAgain) throw withTaskId(error, taskId);
 }
 
 interface Waiter {

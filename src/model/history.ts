@@ -1,4 +1,5 @@
 import type { SerializedValue } from './payload.js';
+import type { Segment } from './stream.js';
 import type { ClusterTime } from './time.js';
 
 /* The history of a task, from which its handler continues. See docs/decisions/steps.md. */
@@ -112,6 +113,8 @@ export interface HistoryWrite<Children> {
   readonly seq: number;
   readonly entries: readonly EntryWrite<Children>[];
   readonly values: readonly CheckpointValue[];
+  /** What the write appends to the task's stream. */
+  readonly segments?: readonly Segment[];
 }
 
 /** How an attempt ends whose task continues later. */

@@ -1,6 +1,7 @@
 import type { CheckpointValue, HistoryEntry, WaitKind } from './history.js';
 import type { Epoch, Revision, TaskId } from './ids.js';
 import type { SerializedValue } from './payload.js';
+import type { StoredSegment, StreamedTry, StreamHeader } from './stream.js';
 import type { ClusterTime } from './time.js';
 
 /* How managers store a history. See docs/internals/history.md. */
@@ -15,7 +16,7 @@ export const NEW_HISTORY = {
   length: 0,
   /** The number of records in each table. */
   counts: { value: 0, signal: 0, inbox: 0, request: 0, children: 0, parked: 0 },
-  /** The size of the entries and checkpoint values, after and before compression. */
+  /** The size of the entries, checkpoint values and chunks, after and before compression. */
   bytes: 0,
   expandedBytes: 0,
   unusedSignals: 0,
@@ -44,6 +45,9 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly savedAt?: ClusterTime;
   /** Only for such a job: hashed names of the at-most-once steps that run in the attempt `epoch`. */
   readonly onceSteps?: readonly number[];
+  /** Missing until a step has emitted a chunk, like the counts of the stream's two tables. */
+  readonly stream?: StreamHeader;
+  readonly counts: { readonly streamPart?: number; readonly streamedTry?: number };
 };
 
 /** The record of an entry. Workers get only `entry`, which never changes. */
@@ -80,6 +84,10 @@ export interface HistoryTables {
   readonly children: { readonly workflowId: TaskId; readonly finishedSeq: number };
   /** One record with an empty name: the indexes of the waits that were open when the task ended. */
   readonly parked: readonly number[];
+  /** A part of the task's stream, named by its index. */
+  readonly streamPart: readonly StoredSegment[];
+  /** The latest try of a step that has emitted chunks, named like the step. */
+  readonly streamedTry: StreamedTry;
 }
 export type HistoryTable = keyof HistoryTables;
 
@@ -119,7 +127,8 @@ export const HISTORY_RECORD_BYTES = 128;
 /** What a history counts towards the limit of payloads on disk. */
 export function historyBytes(header: HistoryHeader | null): number {
   if (header === null) return 0;
-  const { length, counts, bytes, unusedSignalBytes } = header;
-  const records = length + counts.value + counts.signal;
-  return bytes + unusedSignalBytes + records * HISTORY_RECORD_BYTES;
+  const { length, counts, bytes, unusedSignalBytes, stream } = header;
+  const { value, signal, streamPart = 0, streamedTry = 0 } = counts;
+  const records = length + value + signal + streamPart + streamedTry;
+  return bytes + unusedSignalBytes + (stream?.obsoleteBytes ?? 0) + records * HISTORY_RECORD_BYTES;
 }

@@ -110,6 +110,8 @@ export const RULES = {
   routeHosts: { since: 4 },
   /** A quarantine separates jobs from each other, and not from instances of services. */
   servicesIgnoreQuarantine: { since: 2 },
+  /** A write to a history can append to the task's stream (commands/history/stream.ts). */
+  streams: { since: 6 },
   /** A success counts as a node's recovery, if its attempt began after the node's failures did. */
   successShowsRecovery: { since: 2 },
   /** A crash quarantines a job only at its second loss in a row (commands/quarantine.ts). */

@@ -32,6 +32,16 @@ export interface StepContext {
   readonly attempt: number;
   /** The handler's `signal`, except that a cancel does not abort it inside `nonCancellable`. */
   readonly signal: AbortSignal;
+  /**
+   * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value of
+   * at most 1 MiB. The call returns at once, and all chunks are stored before the step's value. If
+   * the step runs again, the chunks of the new try replace those of this try. Calls after the end of
+   * the try are ignored.
+   * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large or
+   * contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16 MiB;
+   * `upgradeUnfinished` if the cluster has not finished its upgrade to 0.9.0.
+   */
+  readonly emit: (chunk: unknown) => void;
 }
 
 /** How a step is retried. The defaults are the options of its task. */

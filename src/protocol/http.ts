@@ -20,6 +20,7 @@ import * as queues from './schemas/queues.js';
 import * as schedules from './schemas/schedules.js';
 import * as secrets from './schemas/secrets.js';
 import * as services from './schemas/services.js';
+import * as taskStreams from './schemas/task-streams.js';
 import * as tasks from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
 import * as volumeBackups from './schemas/volume-backups.js';
@@ -218,6 +219,13 @@ const ROWS = {
   updateTask: { body: tasks.TaskUpdateSchema, response: tasks.TaskViewSchema },
   deleteTask: { response: RevisionSchema },
   getLog: { query: logs.LogQuerySchema, response: logs.LogPageSchema },
+  getStream: {
+    query: Query({
+      cursor: taskStreams.StreamCursor,
+      wait: Duration('wait', 'How long to wait for new chunks'),
+    }),
+    response: taskStreams.StreamPageSchema,
+  },
   signalTask: { body: tasks.SignalBodySchema, response: RevisionSchema },
   wakeTask: { body: Closed({ name: tasks.CheckpointName }), response: RevisionSchema },
   listCheckpoints: {

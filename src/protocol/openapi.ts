@@ -19,6 +19,7 @@ import * as runs from './schemas/run.js';
 import * as schedule from './schemas/schedules.js';
 import * as secrets from './schemas/secrets.js';
 import * as stream from './schemas/streams.js';
+import * as taskStreams from './schemas/task-streams.js';
 import * as task from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
 import * as worker from './schemas/workers.js';
@@ -29,6 +30,7 @@ const EXPORTS = {
   ...access,
   ...event,
   ...log,
+  ...taskStreams,
   ...manager,
   ...overview,
   ...usage,

@@ -182,6 +182,7 @@ const PATH_FIELDS = [
   'result',
   'results',
   'checkpoints',
+  'stream',
   'task',
   'tasks',
   'schedules',

@@ -8,6 +8,7 @@ import { type ClusterFlags, createClusterCommand, withClient } from '../lib/comm
 import { parseSince } from '../lib/date.js';
 import { formatLineTime } from '../lib/log-lines.js';
 import { parseId, parseInteger } from '../lib/parse.js';
+import { printStream } from '../lib/print-stream.js';
 import {
   createLinePrinter,
   describeGaps,
@@ -40,6 +41,7 @@ interface Flags extends ClusterFlags, TimeFlags {
   readonly follow?: boolean;
   readonly all?: boolean;
   readonly tail?: string;
+  readonly stream?: boolean;
 }
 
 export const command = (): Command =>
@@ -59,12 +61,18 @@ export const command = (): Command =>
       '--all',
       'begin with the first attempt instead of the latest attempt. --since also does this',
     )
+    .option(
+      '--stream',
+      "print the chunks that the task's steps have emitted, instead of its output",
+    )
     .addHelpText(
       'after',
       '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
     )
     .action(async (taskId: string, flags: Flags) => {
       const task = parseId(taskId, 'task');
+      if (flags.stream === true) return showStream(task, flags);
+
       const lines =
         flags.tail === undefined ? null : parseInteger(flags.tail, '--tail', 0, MAX_LINES);
       if (lines !== null && flags.all === true)
@@ -108,6 +116,18 @@ export const command = (): Command =>
         }
       });
     });
+
+async function showStream(id: string, flags: Flags): Promise<void> {
+  for (const name of ['tail', 'all', 'since', 'timestamps'] as const)
+    if (flags[name] !== undefined)
+      throw new UsageError(`--${name} does not apply to a stream: leave out --${name} or --stream`);
+
+  await withClient(flags, async (client) => {
+    const events = client.stream(id, { follow: flags.follow === true });
+    if (flags.json === true) for await (const event of events) printJson(event);
+    else await printStream(id, events);
+  });
+}
 
 const toJson = ({ bytes, ...chunk }: LogChunk) => ({
   ...chunk,

@@ -8,7 +8,7 @@ import type {
   OpenWait,
 } from '../../model/stored-history.js';
 import { toOpenWait } from '../commands/history/waits.js';
-import { entryKey, positionKey, rowKey, TABLES } from '../state/history/records.js';
+import { countRows, entryKey, positionKey, rowKey, TABLES } from '../state/history/records.js';
 import type { Records } from './records.js';
 
 export interface StoredHistory {
@@ -33,13 +33,13 @@ export function readHistory(records: Records, { id, status }: Task): StoredHisto
     read<EntryRecord>(entryKey(head, index)),
   );
   const readRows = (table: HistoryTable) =>
-    Array.from({ length: head.counts[table] }, (_, position) =>
+    Array.from({ length: countRows(head, table) }, (_, position) =>
       read(rowKey(head, table, read<string | undefined>(positionKey(head, table, position)) ?? '')),
     );
   const rows = Object.fromEntries(TABLES.map((table) => [table, readRows(table)])) as Rows;
   const later = [
     entryKey(head, head.length),
-    ...TABLES.map((table) => positionKey(head, table, head.counts[table])),
+    ...TABLES.map((table) => positionKey(head, table, countRows(head, table))),
   ];
   const exists = (key: string): boolean => records.readers.has(key);
   if (

@@ -43,6 +43,7 @@ const SHARED_OPTIONS_BYTES = 512;
 const STATUS_BYTES = 448;
 const ATTEMPT_BYTES = 192;
 const HISTORY_BYTES = 320;
+const STREAM_BYTES = 96;
 /** With its entries in the indexes. */
 const WAIT_BYTES = 448;
 const ERROR_BYTES = 256;
@@ -261,6 +262,7 @@ export function statusBytes(status: TaskStatus): number {
     bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
   if (status.history !== null) bytes += HISTORY_BYTES + textBytes(status.history.lastStep);
   if (status.preemption !== null) bytes += valueBytes(status.preemption);
+  if (status.history?.stream) bytes += STREAM_BYTES;
   if (status.history?.onceSteps) bytes += valueBytes(status.history.onceSteps);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   if (status.closing !== null && result !== null)

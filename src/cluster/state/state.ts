@@ -162,6 +162,8 @@ export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
   | { readonly type: 'progressed'; readonly taskId: TaskId }
+  /** The stream of a task has grown, or has been dropped. */
+  | { readonly type: 'streamed'; readonly taskId: TaskId }
   /** The managers have appended to the history of a task that is on this node. */
   | { readonly type: 'appended'; readonly nodeId: NodeId; readonly taskId: TaskId }
   | { readonly type: 'preempted'; readonly by: Preemptor; readonly count: number }

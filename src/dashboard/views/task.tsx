@@ -21,6 +21,7 @@ import { Scheduling } from './scheduling.js';
 import { TaskButtons } from './tasks/buttons.js';
 import { Details } from './tasks/details.js';
 import { isWorkflow, runOf } from './tasks/facts.js';
+import { Stream } from './tasks/stream.js';
 import { Timeline } from './tasks/timeline.js';
 
 const POLL_MS = 5000;
@@ -72,6 +73,7 @@ function Body({
   caller,
 }: PartProps & { readonly exists: boolean; readonly caller: Caller }) {
   const hasRun = task.attempts.length > 0;
+  const mayHaveStream = exists && hasRun && runOf(task).type === 'handler';
   return (
     <div class="task-page">
       <div>
@@ -86,6 +88,7 @@ function Body({
       <div>
         {!isWorkflow(task) && <Input task={task} />}
         {exists && task.state === 'running' && <TaskUsageSection id={task.id} />}
+        {mayHaveStream && <Stream id={task.id} key={`stream ${task.retriedAt}`} />}
         {hasRun && <Log id={task.id} key={task.retriedAt} />}
       </div>
       <Details task={task} />

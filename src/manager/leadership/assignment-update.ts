@@ -90,7 +90,10 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   if (hasRule(reader.state, 'pacedRetries')) Object.assign(assignment, { pacesRetries: true });
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
+
   const { history: header, state } = task.status;
+  if (hasRule(reader.state, 'streams'))
+    Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
   if (header === null || header.length + header.counts.value === 0) return;
   // The worker of a running attempt has its history already.
   const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;

@@ -194,6 +194,7 @@ export class Leadership implements ControllerContext {
       case 'started':
         return;
       case 'progressed':
+      case 'streamed':
         this.waitSets.onTask(event.taskId, event.type);
         return;
       case 'assigned':

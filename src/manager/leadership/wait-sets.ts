@@ -7,7 +7,7 @@
  * - If a poll finds nothing to return for a wait, the wait is no longer due.
  * - If a due wait is ready but has large payloads, it becomes *large*, and lets the waits behind it
  *   pass.
- * - A wait becomes due again when its task finishes or reports progress.
+ * - A wait becomes due again when its task finishes, reports progress or emits chunks.
  *
  * Polls keep returning a wait until the client removes it, so nothing is lost if a response is
  * lost. Wait sets are not replicated. They end with the leadership, and their clients then create
@@ -40,6 +40,8 @@ export interface WaitSet {
   poll: { wake(): void } | null;
   usedAt: MonotonicTime;
 }
+
+type TaskChange = 'finished' | 'progressed' | 'streamed';
 
 export class WaitSets {
   /** The number of waits in all sets. */
@@ -95,10 +97,10 @@ export class WaitSets {
   }
 
   /** PERF: one comparison while nobody waits. */
-  onTask(taskId: string, change: 'finished' | 'progressed'): void {
+  onTask(taskId: string, change: TaskChange): void {
     if (this.size === 0) return;
     for (const wait of this.#byTask.get(taskId) ?? [])
-      if (change === 'finished' || wait.request.progressAfter !== undefined) markDue(wait);
+      if (isAwaited(change, wait.request)) markDue(wait);
   }
 
   /** Drops the sets whose clients have gone. */
@@ -122,6 +124,12 @@ export class WaitSets {
 export function replacePoll(set: WaitSet, poll: WaitSet['poll']): void {
   set.poll?.wake();
   set.poll = poll;
+}
+
+function isAwaited(change: TaskChange, request: WaitRequest): boolean {
+  if (change === 'progressed') return request.progressAfter !== undefined;
+  if (change === 'streamed') return request.streamCursor !== undefined;
+  return true;
 }
 
 function markDue(wait: Wait): void {

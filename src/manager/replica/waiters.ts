@@ -133,6 +133,8 @@ export class Waiters {
   readonly attempts: TaskWaiters;
   /** Woken when a task reports progress, or finishes. */
   readonly progress: TaskWaiters;
+  /** Woken when the stream of a task changes, or the task finishes. */
+  readonly streams: TaskWaiters;
   readonly events: EventWaiters;
 
   /** At most `max` callers should wait for each kind of event. */
@@ -140,6 +142,7 @@ export class Waiters {
     this.finished = new TaskWaiters(clock, max);
     this.attempts = new TaskWaiters(clock, max);
     this.progress = new TaskWaiters(clock, max);
+    this.streams = new TaskWaiters(clock, max);
     this.events = new EventWaiters(clock);
   }
 
@@ -147,11 +150,13 @@ export class Waiters {
     if (event.type === 'finished') this.finished.wake(event.taskId);
     if (event.type === 'finished' || event.type === 'started') this.attempts.wake(event.taskId);
     if (event.type === 'finished' || event.type === 'progressed') this.progress.wake(event.taskId);
+    if (event.type === 'finished' || event.type === 'streamed') this.streams.wake(event.taskId);
   }
 
   /** A snapshot has replaced the state, so events were missed. */
   stateReplaced(state: ClusterState): void {
     this.finished.wakeFinished(state);
+    this.streams.wakeAll();
     this.progress.wakeAll();
     this.attempts.wakeAll();
     this.events.wake();
@@ -159,6 +164,7 @@ export class Waiters {
 
   wakeAll(): void {
     this.finished.wakeAll();
+    this.streams.wakeAll();
     this.progress.wakeAll();
     this.attempts.wakeAll();
     this.events.wake();

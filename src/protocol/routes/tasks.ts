@@ -48,6 +48,12 @@ export const taskRoutes = {
     summary:
       "Get a chunk of a task's output, while the task runs or afterwards. `next` is the position of the next chunk. With `wait`, the response is held until there is new output",
   },
+  getStream: {
+    ...READ,
+    path: '/v1/tasks/:id/stream',
+    summary:
+      "Get a page of the chunks that a task's steps have emitted. With `wait`, the response is held until the stream continues. The last page has the finished task in `task`",
+  },
   cancelTask: {
     ...SUBMIT,
     method: 'POST',

@@ -92,6 +92,10 @@ const OptionalFields = {
   stepKey: Type.String({
     description: "The prefix of the keys of the task's steps. Default: `taskId`",
   }),
+  streamLength: Type.Integer({
+    description:
+      "How many chunks and resets the task's stream has had. Only set for handlers, and only if the cluster can store streams",
+  }),
   backoff: task.backoff,
   hasResults: Type.Boolean({
     description:

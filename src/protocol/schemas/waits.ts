@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../routes/tasks.js';
 import { Closed } from './common.js';
+import { StreamCursor, StreamPageSchema } from './task-streams.js';
 import { TaskViewSchema } from './tasks.js';
 
 const Key = Type.Integer({
@@ -21,6 +22,8 @@ const WaitRequestSchema = Closed({
         'A revision of the task. The wait also becomes ready if the task reports progress after this revision',
     }),
   ),
+  /** The wait also becomes ready if the stream continues. Its result has `stream`, and no `task`. */
+  streamCursor: Type.Optional(StreamCursor),
   immediate: Type.Optional(
     Type.Boolean({
       description: 'Makes the wait ready immediately, whatever state the task is in',
@@ -45,9 +48,10 @@ export const WaitsBodySchema = Closed({
 const WaitResultSchema = Type.Object({
   key: Key,
   task: Type.Optional(TaskViewSchema),
+  stream: Type.Optional(StreamPageSchema),
   error: Type.Optional(Type.Object({ code: Type.String(), detail: Type.String() })),
 });
-/** A wait that is ready, or was refused. It has either `task` or `error`. */
+/** A wait that is ready, or was refused. It has one of `task`, `stream` and `error`. */
 export type WaitResult = Static<typeof WaitResultSchema>;
 
 export const WaitsResponseSchema = Type.Object({

@@ -200,6 +200,13 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
       },
     ),
     values: ValuesSchema,
+    segments: Type.Optional(
+      Type.Array(Type.Object({ name: CheckpointName, chunks: Type.Array(Type.String()) }), {
+        maxItems: MAX_WRITE_ENTRIES,
+        description:
+          "What to append to the task's stream: the name of a step, and the JSON text of each chunk. A segment without chunks begins a new try of its step",
+      }),
+    ),
   }),
 );
 
@@ -377,6 +384,8 @@ export interface Assignment extends RunOptions {
   readonly history?: HistoryPage;
   /** What the idempotency keys of its steps begin with, unless that is `taskId`. */
   readonly stepKey?: string;
+  /** The length of the task's stream so far. Missing if the cluster cannot store streams yet. */
+  readonly streamLength?: number;
   /** For the steps of a handler, unless it is the default. */
   readonly backoff?: TaskSpecOptions['backoff'];
   /** Missing unless its service or schedule belongs to an application. */

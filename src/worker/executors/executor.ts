@@ -99,6 +99,8 @@ export interface WriteResult {
 
 /** The history of a handler's task. Calls wait for a leader, and reject only if the attempt is over. */
 export interface HistoryPort {
+  /** Set in a test cluster, where chunks must not wait for a timer because the clock stands still. */
+  readonly sendsChunksAtOnce?: boolean;
   write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult>;
   /** Without `valuesFrom`, the page has no checkpoint values. */
   read(from: number, valuesFrom?: number): Promise<HistoryPage>;

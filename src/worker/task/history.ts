@@ -42,6 +42,10 @@ export class RemoteHistory implements HistoryPort {
     this.#options = options;
   }
 
+  get sendsChunksAtOnce(): boolean {
+    return this.#options.resultSource().connection.progressIntervalMs === 0;
+  }
+
   async write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult> {
     const { taskId, epoch } = this.#assignment;
     const result = await this.#options.outbox.write(taskId, epoch, write);

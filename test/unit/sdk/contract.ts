@@ -119,6 +119,35 @@ export async function sdkContract(
     },
   );
 
+  await t.test('a step streams JSON values, and leaves the progress alone', async (t) => {
+    const gate = createGate();
+    const halvesOfEmoji = ['\ud83d', '\ude00'];
+    const objects = [{ payload: '1' }, JSON.parse('{"__proto__":{"a":1}}')];
+    const chunks = ['', 'a\n\t\0', null, 0, 2 ** 60, [], ...halvesOfEmoji, ...objects];
+    const result = 'large '.repeat(1000);
+    await serve({
+      streams: (_, { step, progress }) =>
+        step('answer', async ({ emit }) => {
+          progress(0.5, 'thinking');
+          for (const chunk of chunks) emit(chunk);
+          await gate.opened;
+          return result;
+        }),
+    });
+    const { id } = await client.submit('streams', null);
+
+    const received: unknown[] = [];
+    for await (const event of client.stream(id)) {
+      gate.open();
+      if (event.type === 'chunk') received.push(event.value);
+      if (event.type === 'end') received.push(event.task.progress, event.task.result?.value);
+    }
+
+    const progress = { fraction: 0.5, message: 'thinking' };
+    t.equal(JSON.stringify(received), JSON.stringify([...chunks, progress, result]));
+    t.match(await client.listCheckpoints(id), { length: 1 });
+  });
+
   await t.test('the context has the time of the submit, the queue, group and labels', async (t) => {
     await serve({
       about: (_, { submittedAt, queue, group, labels }) => ({ submittedAt, queue, group, labels }),

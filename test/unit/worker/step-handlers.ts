@@ -12,6 +12,16 @@ export default defineHandlers({
     const [child] = await runChildren('one', [{ name: 'echo', input: 7 }]);
     return [first, child, await waitForSignal('go')];
   },
+  async streams(_input: unknown, { step, waitForSignal, secrets }) {
+    let isStopped = false;
+    void waitForSignal('stop').then(() => {
+      isStopped = true;
+    });
+    await step('count', async ({ emit }) => {
+      for (let count = 0; !isStopped; await setTimeout(5)) emit(count++);
+    });
+    await step('leak', ({ emit }) => emit({ key: secrets['KEY'] }));
+  },
   listens(_input: unknown, { step, waitForSignal, progress }) {
     const stop = waitForSignal('stop');
     return step('work', () => {

@@ -9,6 +9,7 @@ import { waitFor } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { isQuick } from '../../slow.js';
 import { InProcessCluster } from '../manager/in-process.js';
+import { take } from '../sdk/stream-events.js';
 
 t.setTimeout(300_000);
 
@@ -111,3 +112,31 @@ t.test(
     );
   },
 );
+
+t.test('a stream from a thread outlasts a failover, and carries no secret', async (t) => {
+  const cluster = await InProcessCluster.open(t, 3);
+  const managers = [1, 2, 3].map((id) => cluster.addressOf(id));
+  const secrets = join(cluster.root, 'secrets');
+  mkdirSync(secrets, { mode: 0o700 });
+  writeFileSync(join(secrets, 'KEY'), 'a-long-secret-value', { mode: 0o600 });
+  const handlers = new URL('./step-handlers.js', import.meta.url);
+  const options = { managers, handlers, threads: 1, secrets, dataDir: null, logger: silentLogger };
+  await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
+  const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
+
+  const { id } = await client.submit('streams', null, { secrets: ['KEY'] });
+  const reader = client.stream(id);
+  const first = await take(reader, 20);
+  const rest = take(reader);
+  await cluster.stop(await cluster.leads());
+  await client.signal(id, 'stop');
+
+  const events = [...first, ...(await rest)];
+  t.same(await take(client.stream(id)), events);
+  t.equal(events.pop(), 'end failed');
+  t.same(
+    events,
+    events.map((_, index) => `count: ${index}`),
+  );
+  t.match((await client.getTask(id)).result?.error, /cannot emit this chunk: .* secret KEY/);
+});

@@ -116,13 +116,14 @@ export function reopenHistory(context: ApplyContext, task: TaskEntry): number {
   return withdrawn.length + waits.length;
 }
 
-/** Forgets the steps, checkpoints and signals of a task. If it had begun, its steps get new keys. */
+/** Forgets the steps, checkpoints, signals and stream of a task. If it had begun, its steps get new keys. */
 export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   const { histories } = context.state;
   const { history, generation } = task.status;
   if (history === null) return;
   for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
   histories.drop(history);
+  if (history.stream !== undefined) context.events.push({ type: 'streamed', taskId: task.id });
   context.state.attemptLogs.take(task.id);
   const hasBegun = history.length > 0 || history.isDiscarded;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });

@@ -26,6 +26,7 @@ import { countStepTry, isPostponement } from '../tries.js';
 import { submitChildren } from './children.js';
 import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
+import { measureStreamGrowth, storeSegments } from './stream.js';
 import { append, deliver, endWait, isCancelled, openWait } from './waits.js';
 
 type Write = HistoryWrite<TaskTemplate>;
@@ -47,6 +48,7 @@ export function writeHistory(
   if (isRepeat(task, seq)) return null;
   if (getOpenPreemption(task) && entries.some(beginsOnceStep))
     return releaseBeforeOnceStep(context, node, task, write);
+
   const bytes = measureGrowth(context, task, write);
   if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
   if (header.length === 0 && entries.length > 0 && task.status.cancelRequested) {
@@ -57,6 +59,7 @@ export function writeHistory(
   if (header.length === 0 && entries.length > 0 && !mayBegin(state, task))
     return postpone(context, task);
   if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
+
   if (entries.length > 0) markInProgress(context, task);
   const waits = entries.filter(({ kind }) => isWait(kind)).length;
   const children = entries.at(-1)?.children;
@@ -64,11 +67,13 @@ export function writeHistory(
     ? children && submitChildren(context, task, children)
     : ({ verdict: 'stateFull' } as const);
   if (refusal?.verdict === 'childRefused') return refusal;
+
   if (task.options.preemptible) recordSavedWork(context, task, write);
   changeHeader(context, task, { epoch, seq });
   // If the waits find no room, the rest is still stored, so that no finished step runs again.
   store(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
   for (const value of write.values) storeValue(context, task, value);
+  if (write.segments !== undefined) storeSegments(context, task, write.segments);
   return refusal ? postpone(context, task) : null;
 }
 
@@ -93,7 +98,10 @@ function isRepeat(task: TaskEntry, seq: number): boolean {
 /** The bytes that a write adds on disk, or null if it exceeds the limits of its task. */
 function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): number | null {
   const header = headerOf(task);
-  let [bytes, expandedBytes, newValues] = [0, 0, 0];
+  const streamBytes = write.segments ? measureStreamGrowth(context, task, write.segments) : 0;
+  if (streamBytes === null) return null;
+
+  let [bytes, expandedBytes, newValues] = [streamBytes, streamBytes, 0];
   for (const { payload, error } of write.entries) {
     bytes += compressedBytes(payload) + compressedBytes(error);
     expandedBytes += plainBytes(payload);
@@ -104,6 +112,7 @@ function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): nu
     bytes += compressedBytes(payload) - compressedBytes(before);
     expandedBytes += plainBytes(payload) - plainBytes(before);
   }
+
   const fits =
     header.length + write.entries.length <= MAX_ENTRIES &&
     header.counts.value + newValues <= MAX_STEPS &&

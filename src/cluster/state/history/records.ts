@@ -41,13 +41,16 @@ function read<Value>(source: Source, key: string): Value {
 export const readEntry = (source: Source, header: Ref, index: number): EntryRecord =>
   read(source, entryKey(header, index));
 
+export const countRows = ({ counts }: Pick<HistoryHeader, 'counts'>, table: HistoryTable): number =>
+  counts[table] ?? 0;
+
 export const findRow = <Table extends HistoryTable>(
   source: Source,
   header: HistoryHeader | null,
   table: Table,
   name: string,
 ): HistoryTables[Table] | undefined =>
-  header === null || header.counts[table] === 0
+  header === null || countRows(header, table) === 0
     ? undefined
     : find(source, rowKey(header, table, name));
 
@@ -100,13 +103,18 @@ export function putRow<Table extends HistoryTable>(
   const { payloads } = context.state;
   if (findRow(context, task.status.history, table, name) === undefined) {
     const { counts } = headerOf(task);
-    changeHeader(context, task, { counts: { ...counts, [table]: counts[table] + 1 } });
-    payloads.put(positionKey(headerOf(task), table, counts[table]), encodeRecord(name));
+    const position = countRows({ counts }, table);
+    changeHeader(context, task, { counts: { ...counts, [table]: position + 1 } });
+    payloads.put(positionKey(headerOf(task), table, position), encodeRecord(name));
   }
   payloads.put(rowKey(headerOf(task), table, name), encodeRecord(row));
 }
 
-export const TABLES = Object.keys(NEW_HISTORY.counts) as HistoryTable[];
+export const TABLES = [
+  ...Object.keys(NEW_HISTORY.counts),
+  'streamPart',
+  'streamedTry',
+] as HistoryTable[];
 /** Limits the work of one batch. If more is left, the leader proposes another `tick`. */
 const MAX_DELETED_PER_BATCH = 2000;
 
@@ -119,8 +127,10 @@ export function deleteDroppedHistories(source: Source): void {
     for (; budget > 0 && header.length > 0; budget--)
       payloads.delete(entryKey(header, --header.length));
     for (const table of TABLES)
-      for (; budget > 0 && header.counts[table] > 0; budget--) {
-        const key = positionKey(header, table, --header.counts[table]);
+      for (; budget > 0 && countRows(header, table) > 0; budget--) {
+        const position = countRows(header, table) - 1;
+        header.counts[table] = position;
+        const key = positionKey(header, table, position);
         payloads.delete(rowKey(header, table, read(source, key)));
         payloads.delete(key);
       }

@@ -30,6 +30,7 @@ import { scheduleHandlers } from './schedules.js';
 import { secretHandlers } from './secrets.js';
 import { execHandlers } from './services/exec.js';
 import { serviceHandlers } from './services/services.js';
+import { taskStreamHandlers } from './task-streams.js';
 import { taskHandlers } from './tasks.js';
 import { loginHandlers, tokenHandlers } from './tokens.js';
 import { usageHandlers } from './usage.js';
@@ -42,6 +43,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
   const local: ApiHandlers = {
     ...taskHandlers(options),
     ...waitHandlers(options),
+    ...taskStreamHandlers(options),
     ...bulkHandlers(options),
     ...workflowHandlers(options),
     ...logHandlers(options),

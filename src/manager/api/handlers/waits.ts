@@ -13,6 +13,7 @@ import { taskNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership } from './reads.js';
 import { requireDuration } from './task-options.js';
+import { hasStreamPage, readStreamPage } from './task-streams.js';
 import { endsWait, toTaskView } from './task-view.js';
 
 /** A page has small results and large ones. Each part ends at either limit, or after one slice. */
@@ -25,9 +26,6 @@ const NO_ROOM = {
   detail: 'the leader holds too many waits: wait with GET /v1/tasks/:id',
 };
 const MALFORMED = { code: 'invalidRequest', detail: 'taskId: it is not the id of a task' };
-
-const isReady = ({ immediate, progressAfter }: WaitRequest, task: Task): boolean =>
-  immediate === true || endsWait(task, progressAfter);
 
 /** The view of a task has its input too. */
 const isLarge = ({ input, status }: Task): boolean =>
@@ -44,11 +42,21 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     return task !== null && canSee(caller?.queues, task) ? task : null;
   }
 
-  function toResult({ key, taskId }: WaitRequest, task: Task | null, { caller }: CallContext) {
+  function isReady({ immediate, progressAfter, streamCursor }: WaitRequest, task: Task): boolean {
+    if (immediate === true || endsWait(task, progressAfter)) return true;
+    return streamCursor !== undefined && hasStreamPage(replica, task, streamCursor);
+  }
+
+  function toResult(request: WaitRequest, task: Task | null, { caller }: CallContext) {
+    const { key, taskId, streamCursor } = request;
     if (task === null) {
       const { code, message } = taskNotFound(toTaskId(taskId));
       return { key, error: { code, detail: message } };
     }
+
+    if (streamCursor !== undefined)
+      return { key, stream: readStreamPage(replica, task, streamCursor, caller) };
+
     const snapshot = taskView(replica.readTexts(task), replica.readPayload);
     return { key, task: toTaskView(replica, caller, snapshot) };
   }

@@ -42,7 +42,9 @@ export type ThreadCommand =
       readonly error?: string;
     };
 /** The hook, and the methods of the history, that have a response. */
-export type CalledHook = 'readResults' | Exclude<keyof HistoryPort, 'watch' | 'watchClosing'>;
+export type CalledHook =
+  | 'readResults'
+  | Exclude<keyof HistoryPort, 'watch' | 'watchClosing' | 'sendsChunksAtOnce'>;
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }

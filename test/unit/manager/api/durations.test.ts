@@ -49,7 +49,7 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   const { leader } = sim;
   await sim.wait(sim.submit(leader, { id: 'a' }));
   const params = { id: 'a' };
-  for (const route of ['getTask', 'getLog'] as const) {
+  for (const route of ['getTask', 'getLog', 'getStream'] as const) {
     const poll = (wait: string) => sim.codeOf(sim.call(leader, route, { params, query: { wait } }));
     const startedAt = sim.scheduler.nowMs;
     t.same([await poll('2s'), await poll('61s')], ['ok', 'invalidRequest']);

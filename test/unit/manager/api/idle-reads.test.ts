@@ -35,6 +35,7 @@ const getRequests = (
   ],
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
+  getStream: [() => sim.call(manager, 'getStream', { params: { id: 'a' } })],
   listCheckpoints: [() => sim.call(manager, 'listCheckpoints', { params: { id: 'a' } })],
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
   listWorkflows: eachConsistency((query) => sim.call(manager, 'listWorkflows', { query })),
@@ -193,6 +194,7 @@ async function readAll(
 const NOTHING_THERE = {
   getTask: 'taskNotFound',
   getLog: 'taskNotFound',
+  getStream: 'taskNotFound',
   explainTask: 'taskNotFound',
   listCheckpoints: 'taskNotFound',
   getNode: 'nodeNotFound',

@@ -20,6 +20,7 @@ import type { JsonRoute } from '../../../../src/protocol/routes.js';
 import type { UnaryTransport } from '../../../../src/protocol/transport.js';
 import t from '../../../exact-tap.js';
 import { seededRandom } from '../../../support/seeded-random.js';
+import { take } from '../../sdk/stream-events.js';
 import { running, succeeded, VirtualCluster } from '../helpers.js';
 
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;
@@ -351,4 +352,82 @@ t.test('a poll ends with the leadership', async (t) => {
   const held = poll({ set });
   await sim.wait(leader.replica.handOver());
   t.same(await sim.wait(held, 100), { set, results: [] });
+});
+
+/** Starts the tasks on a node. The returned function sends chunks of the step `a`, as JSON texts. */
+async function startStreams(sim: VirtualCluster, ids: readonly string[]) {
+  const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: ids.length }));
+  const getEpoch = (id: string) => sim.leader.replica.state.tasks.get(taskId(id))?.status.epoch;
+  await sim.until(() => ids.every(getEpoch), 'the assignments');
+
+  let seq = 0;
+  return async (id: string, ...chunks: string[]) => {
+    const write = { seq: ++seq, entries: [], values: [], segments: [{ name: 'a', chunks }] };
+    const item = { taskId: id, epoch: getEpoch(id), state: 'running', progress: null, write };
+    return (await sim.wait(sim.report(sim.leader, 'n1', session, [item]))).verdicts[0];
+  };
+}
+
+t.test('the readers of streams share one poll, and a lost response repeats no chunk', async (t) => {
+  const { sim, ids, proxy, client } = await open(20);
+  const emit = await startStreams(sim, ids);
+  const [reading] = ids.map((id) => take(client.stream(id), 3));
+  await sim.elapse(100);
+  t.match(proxy, { open: 1, sentIds: 20 });
+
+  await emit('t0', '1');
+  await sim.elapse(100);
+  proxy.toLose = 2;
+  await emit('t0', '2');
+  sim.crash(sim.leader);
+  await sim.until(() => sim.leading !== null, 'the next leader');
+  await emit('t0', '3');
+
+  t.same(await sim.wait(Promise.resolve(reading)), ['a: 1', 'a: 2', 'a: 3']);
+});
+
+t.test('a reader outlasts an outage, and polls alone if shared waits are refused', async (t) => {
+  const { sim, ids, proxy, balancer, client } = await open(1, TEAM);
+  const emit = await startStreams(sim, ids);
+  proxy.isOld = true;
+  const reader = client.stream('t0');
+  const first = take(reader, 1);
+  await sim.elapse(100);
+  await emit('t0', '1');
+  t.same(await sim.wait(first, 50), ['a: 1']);
+
+  await emit('t0', '2');
+  balancer.refusal = 'noLeader';
+  const second = take(reader, 1);
+  await sim.elapse(60_000);
+  balancer.refusal = null;
+  t.same(await sim.wait(second), ['a: 2']);
+
+  await sim.wait(sim.submit(sim.leader, { id: 'foreign', queue: 'other' }));
+  t.equal(await sim.codeOf(take(client.stream('foreign'))), 'taskNotFound');
+});
+
+t.test('a page of a stream has only the new chunks, and bad chunks are refused', async (t) => {
+  const { sim, ids } = await open(1, TEAM);
+  const emit = await startStreams(sim, ids);
+  const read = (query = {}) =>
+    sim.wait(sim.call(sim.leader, 'getStream', { params: { id: 't0' }, query }));
+  await emit('t0', '1');
+  const { cursor } = await read();
+
+  for (const text of ['{', '1,2', '', '1e999', '['.repeat(5000) + ']'.repeat(5000)])
+    t.equal(await emit('t0', text), 'tooLarge');
+  await emit('t0', '2');
+
+  const { cursor: _, ...page } = await read({ cursor });
+  const items = [{ type: 'chunks', step: 'a', values: [2] }];
+  t.same(page, { isRestarted: false, items, hasMore: false });
+
+  const fromOtherTimeline = cursor.replace(/^\d+\./, '99.');
+  const restarted = { isRestarted: true, items: [{ values: [1, 2] }] };
+  t.match(await read({ cursor: fromOtherTimeline }), restarted);
+
+  const { state } = sim.leader.replica;
+  state.version = { ...state.version, number: 5 };
+  t.equal(await emit('t0', '3'), 'tooLarge', 'a manager of 0.8.0 could not apply the write');
 });

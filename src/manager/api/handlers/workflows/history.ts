@@ -8,12 +8,14 @@ import {
   MAX_HISTORY_BYTES,
 } from '../../../../model/history.js';
 import { taskId } from '../../../../model/ids.js';
-import type { TaskTemplate } from '../../../../model/model.js';
+import { MAX_JSON_DEPTH, type TaskTemplate } from '../../../../model/model.js';
 import type { SerializedValue } from '../../../../model/payload.js';
+import { MAX_CHUNK_BYTES, type Segment } from '../../../../model/stream.js';
 import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
+import { measureJson } from '../../../shared/json-size.js';
 import { measureValue } from '../../../shared/value-size.js';
 import type { SubmitDeps } from '../submit.js';
 import { toChildren } from './children.js';
@@ -74,8 +76,13 @@ async function prepareWrite(
   // A repeat is not validated again, because the deadline of a child may have passed since.
   if (history?.epoch === epoch && history.seq >= given.seq)
     return { seq: given.seq, entries: [], values: [] };
+
+  const streamError = given.segments && findStreamError(deps.replica.state, given.segments);
+  if (streamError) return { verdict: 'tooLarge', error: streamError };
+
   const write = toStoredWrite(deps.replica.state, given);
   if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
+
   const index = given.entries.findIndex(({ kind }) => kind === 'children');
   const entry = write.entries[index];
   if (entry === undefined) return write;
@@ -91,10 +98,26 @@ async function prepareWrite(
   }
 }
 
+/** Quorate's own workers make these checks in `emit`. Readers rely on every chunk being JSON. */
+function findStreamError(state: ClusterState, segments: readonly Segment[]): string | null {
+  if (!hasRule(state, 'streams')) return 'streams need a finished upgrade to release 0.9.0';
+  if (segments.every(({ chunks }) => chunks.every(isValidChunk))) return null;
+  return `a chunk must be JSON of at most ${MAX_CHUNK_BYTES} bytes and ${MAX_JSON_DEPTH} levels`;
+}
+
+function isValidChunk(json: string): boolean {
+  if (Buffer.byteLength(json) > MAX_CHUNK_BYTES) return false;
+  try {
+    return measureJson(JSON.parse(json), MAX_JSON_DEPTH) >= 0;
+  } catch {
+    return false;
+  }
+}
+
 /** The write without its children, or null if a value is too large for any history. */
 function toStoredWrite(
   state: ClusterState,
-  { seq, entries, values }: Write,
+  { seq, entries, values, segments }: Write,
 ): HistoryWrite<TaskTemplate> | null {
   const isPaced = hasRule(state, 'pacedRetries');
   const marksPostponed = hasRule(state, 'postponedStepsMarked');
@@ -115,6 +138,7 @@ function toStoredWrite(
       }),
     ),
     values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
+    ...(segments && { segments: segments.map(({ name, chunks }) => ({ name, chunks })) }),
   };
   return fits ? write : null;
 }

@@ -16,10 +16,12 @@ import { HAS_PARTS, type Note, type Replay } from './replay.js';
 import { checkStored, encodeJson } from './requests.js';
 import { describeFailedTry } from './retries.js';
 import { splitValue } from './stored-values.js';
+import type { StreamWriter } from './stream-writer.js';
 
 /** What the bodies need of their run. */
 interface Run {
   readonly open: ReadonlyMap<string, Call>;
+  readonly stream: StreamWriter;
   /** Whether it was stopped or aborted. */
   isEnding(): boolean;
   isCancelled(): boolean;
@@ -180,17 +182,22 @@ export class Bodies {
     if (this.backoffs.onTry(call)) this.#hasFinishedStep = false;
     this.#running.add(call);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
+
+    const stream = this.#run.stream.beginTry(call.name);
     try {
       const value = await scopes.run(scope, body, {
         idempotencyKey,
         attempt,
+        emit: stream.emit,
         get signal() {
           return host.getSignal(call.isCancellable);
         },
       });
+      stream.end();
       if (scope.isRefused || host.hasNoticedStop()) this.outcomes = 'incomplete';
       else this.#storeValue(call, value, attempt, getElapsedMs());
     } catch (error) {
+      stream.end();
       if (this.#run.isEnding()) this.outcomes = 'incomplete';
       // If nothing else is open the task itself is postponed, so polling adds nothing to its history.
       else if (

@@ -3,8 +3,11 @@ import {
   type EntryWrite,
   type HistoryEntry,
   type HistoryPage,
+  type HistoryWrite,
   MAX_WRITE_ENTRIES,
 } from '../../../../model/history.js';
+import type { Segment } from '../../../../model/stream.js';
+import { measureSegments } from '../../../../model/stream-size.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { type Clock, sleep } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
@@ -12,6 +15,8 @@ import type { HistoryPort } from '../../executor.js';
 
 /** Only a write with a single value is larger. */
 const MAX_WRITE_CHARS = 1 << 20;
+/** The leader parses every chunk, so it needs more time for chunks than for values of the same size. */
+const MAX_STREAM_WRITE_BYTES = 128 << 10;
 /** How often a write is repeated while the state of the cluster is full. */
 const NO_ROOM_DELAY_MS = 1000;
 
@@ -42,12 +47,14 @@ export interface HistoryListener {
   onSuperseded(): void;
 }
 
+type Item = NewEntry | CheckpointValue | Segment;
+
 interface Queued {
-  readonly item: NewEntry | CheckpointValue;
+  readonly item: Item;
   readonly onDone: ((isStored: boolean) => void) | undefined;
 }
 
-/** Writes an attempt's entries and values in order, and reads what managers append meanwhile. */
+/** Writes an attempt's entries, values and chunks in order, and reads what managers append meanwhile. */
 export class HistorySync {
   readonly #port: HistoryPort;
   readonly #clock: Clock;
@@ -57,6 +64,7 @@ export class HistorySync {
   #remoteLength = 0;
   #queue: Queued[] = [];
   #inFlight: Queued[] = [];
+  readonly #stepsWithLostChunks = new Set<string>();
   #seq = 0;
   #isRunning = false;
   #isClosed = false;
@@ -82,8 +90,13 @@ export class HistorySync {
     return this.#isRunning && !this.#isClosed;
   }
 
-  write(item: Queued['item'], onDone?: Queued['onDone']): void {
-    if (this.#isClosed) onDone?.(false);
+  /** Whether the managers have refused chunks of this step, which fails the attempt. */
+  hasLostChunks(step: string): boolean {
+    return this.#stepsWithLostChunks.has(step);
+  }
+
+  write(item: Item, onDone?: Queued['onDone']): void {
+    if (this.#isClosed || this.#followsLostChunks(item)) onDone?.(false);
     else {
       this.#queue.push({ item, onDone });
       this.#start();
@@ -132,24 +145,23 @@ export class HistorySync {
 
   async #send(): Promise<void> {
     this.#inFlight = this.#queue.splice(0, countNextWrite(this.#queue));
-    const entries: NewEntry[] = [];
-    const values = new Map<string, CheckpointValue>();
-    for (const { item } of this.#inFlight)
-      if ('kind' in item) entries.push(item);
-      else values.set(item.name, item);
-    const write = { seq: ++this.#seq, entries, values: [...values.values()] };
+    const write = toWrite(++this.#seq, this.#inFlight);
+
     let result = await this.#port.write(write);
     while (result.verdict === 'stateFull') {
       await sleep(this.#clock, NO_ROOM_DELAY_MS);
       if (this.#isClosed) return;
       result = await this.#port.write(write);
     }
+
+    const { entries, segments } = write;
     const { verdict, length = 0, error = verdict } = result;
     if (verdict === 'accepted') {
       // PERF: if nothing else was appended, the entries need not be read back.
       if (length === this.#length + entries.length) this.#add(entries);
       else this.#onGrown(Math.max(length, this.#length + entries.length));
     } else if (verdict === 'superseded' || verdict === 'unknown') this.#listener.onSuperseded();
+    else if (segments !== undefined) this.#onChunksRefused(segments, error);
     else {
       const code = verdict === 'tooLarge' ? 'checkpointsTooLarge' : verdict;
       const name = this.#inFlight.at(-1)?.item.name;
@@ -157,7 +169,23 @@ export class HistorySync {
         code === 'childRefused' ? `children '${name}' were refused` : `'${name}' was not stored`;
       this.#listener.onRefused(codedError(code, `${what}: ${error}`));
     }
+
     for (const { onDone } of this.#inFlight.splice(0)) onDone?.(verdict === 'accepted');
+  }
+
+  #onChunksRefused(segments: readonly Segment[], reason: string): void {
+    for (const { name } of segments) this.#stepsWithLostChunks.add(name);
+    // Queueing the items again drops those that would follow the lost chunks.
+    for (const { item, onDone } of this.#queue.splice(0)) this.write(item, onDone);
+
+    const message = `the chunks of step '${segments.at(-1)?.name}' were not stored: ${reason}. Emit less, or use continueAsNew`;
+    this.#listener.onRefused(codedError('checkpointsTooLarge', message));
+  }
+
+  /** Later chunks would leave a gap in the stream, and the step's value would make the gap final. */
+  #followsLostChunks(item: Item): boolean {
+    const isStepValue = 'kind' in item && item.kind === 'step';
+    return (isSegment(item) || isStepValue) && this.hasLostChunks(item.name);
   }
 
   #add(entries: readonly HistoryEntry[]): void {
@@ -165,15 +193,42 @@ export class HistorySync {
   }
 }
 
-/** Children are sent alone, so that their refusal does not take the value of a step with it. */
+const isSegment = (item: Item): item is Segment => 'chunks' in item;
+
+function toWrite(seq: number, queued: readonly Queued[]): HistoryWrite<ChildRequest[]> {
+  const entries: NewEntry[] = [];
+  const values = new Map<string, CheckpointValue>();
+  const segments: Segment[] = [];
+  for (const { item } of queued) {
+    if (isSegment(item)) segments.push(item);
+    else if ('kind' in item) entries.push(item);
+    else values.set(item.name, item);
+  }
+
+  return { seq, entries, values: [...values.values()], ...(segments.length > 0 && { segments }) };
+}
+
+/**
+ * Children are sent alone, and chunks are sent only with other chunks, so that their refusal does
+ * not take the value of another step with it.
+ */
 function countNextWrite(queue: readonly Queued[]): number {
+  const isForStream = queue[0] !== undefined && isSegment(queue[0].item);
+  const maxSize = isForStream ? MAX_STREAM_WRITE_BYTES : MAX_WRITE_CHARS;
+
   let count = 0;
-  let chars = 0;
+  let size = 0;
   for (const { item } of queue) {
-    const { payload = '' } = item;
-    chars += typeof payload === 'string' ? payload.length : payload.data.length;
-    if ('children' in item || chars > MAX_WRITE_CHARS || count === MAX_WRITE_ENTRIES) break;
+    size += measureItem(item);
+    const needsOtherWrite = 'children' in item || isSegment(item) !== isForStream;
+    if (needsOtherWrite || size > maxSize || count === MAX_WRITE_ENTRIES) break;
     count++;
   }
   return Math.max(1, count);
+}
+
+function measureItem(item: Item): number {
+  if (isSegment(item)) return measureSegments([item]);
+  const { payload = '' } = item;
+  return typeof payload === 'string' ? payload.length : payload.data.length;
 }

@@ -87,6 +87,7 @@ import {
 import { describeFailure, toRetryPolicy } from './retries.js';
 import { listWrappedErrors, restoreError, type StoredError } from './stored-errors.js';
 import { restoreParts } from './stored-values.js';
+import { StreamWriter } from './stream-writer.js';
 import { Turns } from './turns.js';
 import { UnansweredSteps } from './unanswered.js';
 
@@ -152,6 +153,7 @@ export class Steps {
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
       open: this.#open,
+      stream: new StreamWriter(host, this.#sync, this.#mask),
       isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
       isCancelled: () => this.#phase.cancel !== null,
       hasUnstoredNotes: () => this.#unstoredNotes > 0,

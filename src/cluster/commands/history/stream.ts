@@ -1,0 +1,147 @@
+/** Appends to the stream of a task. src/model/stream.ts explains positions, segments and parts. */
+import { MAX_EXPANDED_BYTES, MAX_STEPS } from '../../../model/history.js';
+import {
+  countPositions,
+  isReset,
+  MAX_STREAM_PARTS,
+  type Segment,
+  type StoredSegment,
+  type StreamedTry,
+  type StreamHeader,
+} from '../../../model/stream.js';
+import { measureSegments } from '../../../model/stream-size.js';
+import {
+  createLatestTryTest,
+  getStreamEnd,
+  PART_READ_BYTES,
+  readPart,
+  streamOf,
+} from '../../queries/stream.js';
+import { changeHeader, countRows, findRow, headerOf, putRow } from '../../state/history/records.js';
+import type { ApplyContext, TaskEntry } from '../../state/state.js';
+
+/** Each write stores the last part again, so a new part begins when the last part has this size. */
+const FULL_PART_BYTES = 2048;
+/** Even the smallest write looks through this much of the stream for obsolete segments. */
+const MIN_SWEEP_BYTES = 32 << 10;
+
+/**
+ * The most that these segments add to the size of a history. The result is negative if a reset frees
+ * more than the segments need, and null if the stream has reached one of its own limits.
+ */
+export function measureStreamGrowth(
+  context: ApplyContext,
+  task: TaskEntry,
+  segments: readonly Segment[],
+): number | null {
+  const header = headerOf(task);
+  const isFull =
+    countRows(header, 'streamPart') >= MAX_STREAM_PARTS ||
+    countRows(header, 'streamedTry') > MAX_STEPS ||
+    streamOf(header).obsoleteBytes > MAX_EXPANDED_BYTES;
+  if (isFull) return null;
+
+  let bytes = measureSegments(segments);
+  for (const name of new Set(segments.filter(isReset).map((reset) => reset.name)))
+    bytes -= findRow(context, header, 'streamedTry', name)?.bytes ?? 0;
+  return bytes;
+}
+
+export function storeSegments(
+  context: ApplyContext,
+  task: TaskEntry,
+  segments: readonly Segment[],
+): void {
+  for (const segment of segments) {
+    const latestTry = findRow(context, headerOf(task), 'streamedTry', segment.name);
+    if (!isReset(segment)) appendSegment(context, task, segment, latestTry);
+    // Workers do not know which steps have emitted in earlier runs, so many resets are unnecessary.
+    else if (latestTry !== undefined) {
+      markObsolete(context, task, latestTry);
+      appendSegment(context, task, segment);
+    }
+  }
+
+  // A new try deletes the chunks of the old try faster than it adds its own chunks.
+  deleteObsolete(context, task, MIN_SWEEP_BYTES + 2 * measureSegments(segments));
+  context.events.push({ type: 'streamed', taskId: task.id });
+}
+
+/** Without `continuedTry`, the segment is the beginning of a try. */
+function appendSegment(
+  context: ApplyContext,
+  task: TaskEntry,
+  segment: Segment,
+  continuedTry?: StreamedTry,
+): void {
+  const end = getStreamEnd(headerOf(task));
+  const lastPart = readPart(context, headerOf(task), end.part);
+  const isFull = measureSegments(lastPart) >= FULL_PART_BYTES;
+  const index = isFull ? end.part + 1 : end.part;
+
+  const before = isFull ? [] : lastPart;
+  const after = withSegment(before, { ...segment, start: end.position });
+  const growthBytes = measureSegments(after) - measureSegments(before);
+  putRow(context, task, 'streamPart', String(index), after);
+
+  const { start = end.position, firstPart = index, bytes = 0 } = continuedTry ?? {};
+  const latestTry = { start, firstPart, bytes: bytes + growthBytes };
+  putRow(context, task, 'streamedTry', segment.name, latestTry);
+
+  changeStream(context, task, { length: end.position + countPositions(segment) }, growthBytes);
+}
+
+/** Chunks that continue the part's last segment join that segment, which saves its overhead. */
+function withSegment(part: readonly StoredSegment[], segment: StoredSegment): StoredSegment[] {
+  const last = part.at(-1);
+  const continuesLast = last?.name === segment.name && !isReset(last) && !isReset(segment);
+  if (!continuesLast) return [...part, segment];
+
+  return part.with(-1, { ...last, chunks: last.chunks.concat(segment.chunks) });
+}
+
+/** The old try stops counting towards the task's limit at once, so that the new try has room. */
+function markObsolete(context: ApplyContext, task: TaskEntry, oldTry: StreamedTry): void {
+  const stream = streamOf(headerOf(task));
+  const firstObsoletePart =
+    stream.obsoleteBytes === 0
+      ? oldTry.firstPart
+      : Math.min(stream.firstObsoletePart, oldTry.firstPart);
+  const obsoleteBytes = stream.obsoleteBytes + oldTry.bytes;
+
+  changeStream(context, task, { obsoleteBytes, firstObsoletePart }, -oldTry.bytes);
+}
+
+/** An old try can have thousands of parts, so each write looks through only `maxBytes` of them. */
+function deleteObsolete(context: ApplyContext, task: TaskEntry, maxBytes: number): void {
+  const header = headerOf(task);
+  let { obsoleteBytes, firstObsoletePart: index } = streamOf(header);
+  if (obsoleteBytes === 0) return;
+
+  const isOfLatestTry = createLatestTryTest(context, header);
+  for (let readBytes = 0; obsoleteBytes > 0 && readBytes < maxBytes; index++) {
+    const part = readPart(context, header, index);
+    const kept = part.filter(isOfLatestTry);
+    if (kept.length < part.length) putRow(context, task, 'streamPart', String(index), kept);
+
+    const partBytes = measureSegments(part);
+    obsoleteBytes -= partBytes - measureSegments(kept);
+    readBytes += PART_READ_BYTES + partBytes;
+  }
+
+  changeStream(context, task, { obsoleteBytes, firstObsoletePart: index });
+}
+
+function changeStream(
+  context: ApplyContext,
+  task: TaskEntry,
+  changes: Partial<StreamHeader>,
+  growthBytes = 0,
+): void {
+  const header = headerOf(task);
+  changeHeader(context, task, {
+    bytes: header.bytes + growthBytes,
+    expandedBytes: header.expandedBytes + growthBytes,
+    stream: { ...streamOf(header), ...changes },
+  });
+}

@@ -1,0 +1,59 @@
+/*
+ * The stream of a task: the chunks that its steps have emitted, in the order in which the cluster
+ * has stored them. Suppose that the step `answer` emits two chunks, fails, and emits another chunk
+ * in its retry, while the step `title` runs in parallel:
+ *
+ *   position   0         1         2         3         4
+ *   step       answer    answer    title     answer    answer
+ *              "Hel"     "lo"      "Hi"      (reset)   "Hey"
+ *
+ * A position never changes its meaning, so a reader only has to remember how far it has read. The
+ * reset makes the positions 0 and 1 *obsolete*. Readers skip obsolete positions, and the following
+ * writes delete them.
+ *
+ * Consecutive chunks of one step form a *segment*, and consecutive segments are stored together in a
+ * *part*, which is a row of the task's history. See docs/decisions/streams.md for the reasons.
+ */
+
+/** The limit for one chunk, as JSON. */
+export const MAX_CHUNK_BYTES = 1 << 20;
+/** A part whose chunks were deleted remains as an empty row, so the number of parts needs a limit. */
+export const MAX_STREAM_PARTS = 100_000;
+
+/** Consecutive chunks of one step, as a worker sends them. */
+export interface Segment {
+  /** The name of the step. */
+  readonly name: string;
+  /** The JSON text of each chunk. An empty list is a reset, which says that a new try has begun. */
+  readonly chunks: readonly string[];
+}
+
+export interface StoredSegment extends Segment {
+  /** The position of the first chunk, or of the reset. */
+  readonly start: number;
+}
+
+/** Where the latest try of a step is in the stream. The step's earlier positions are obsolete. */
+export interface StreamedTry {
+  /** The first position of the try, and the index of the part that holds that position. */
+  readonly start: number;
+  readonly firstPart: number;
+  /** The size of the try's segments. */
+  readonly bytes: number;
+}
+
+export interface StreamHeader {
+  /** The position that the next chunk will get. */
+  readonly length: number;
+  /** The size of the obsolete segments that have not been deleted yet. */
+  readonly obsoleteBytes: number;
+  /** No part before this index has an obsolete segment. */
+  readonly firstObsoletePart: number;
+}
+
+export const EMPTY_STREAM: StreamHeader = { length: 0, obsoleteBytes: 0, firstObsoletePart: 0 };
+
+export const isReset = ({ chunks }: Segment): boolean => chunks.length === 0;
+
+export const countPositions = (segment: Segment): number =>
+  isReset(segment) ? 1 : segment.chunks.length;

@@ -1,0 +1,31 @@
+import { type Static, Type } from 'typebox';
+import { TaskViewSchema } from './tasks.js';
+
+export const StreamCursor = Type.String({
+  maxLength: 128,
+  pattern: '^[a-z0-9.]+-\\d{1,15}-\\d{1,15}$',
+  description: "Where to continue in a task's stream: the `cursor` of the previous page",
+});
+
+const StreamItemSchema = Type.Object({
+  type: Type.Enum(['chunks', 'reset'], {
+    description:
+      'With `chunks`, the step has emitted `values`. With `reset`, the step has begun a new try, so discard its earlier chunks',
+  }),
+  step: Type.String(),
+  values: Type.Array(Type.Unknown()),
+});
+
+export const StreamPageSchema = Type.Object({
+  isRestarted: Type.Boolean({
+    description:
+      'Whether the stream has begun anew since the given cursor, for example after `continueAsNew`. If so, discard the chunks of all earlier pages',
+  }),
+  items: Type.Array(StreamItemSchema),
+  cursor: StreamCursor,
+  hasMore: Type.Boolean({ description: 'Whether the next page can be read without waiting' }),
+  /** Only the last page of a finished task has the task. */
+  task: Type.Optional(TaskViewSchema),
+});
+/** A page of the chunks that the steps of a task have emitted. */
+export type StreamPage = Static<typeof StreamPageSchema>;

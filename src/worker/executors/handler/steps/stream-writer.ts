@@ -1,0 +1,144 @@
+/*
+ * Sends the chunks that the steps of one run emit. A model produces a token every few milliseconds,
+ * and a commit for each token would overload the managers. So the writer collects the chunks, and
+ * sends them at the next multiple of FLUSH_MS. All the streams of a thread are due at the same
+ * moment, which lets them share a report. If the managers are slow, the writer waits for its previous
+ * write, and the next write simply has more chunks.
+ *
+ * The chunks take the same queue as the entries of the history. A try flushes its chunks before its
+ * outcome is appended, so a step whose value is stored has all of its chunks stored too.
+ */
+import { findNonJson } from '../../../../client/check-input.js';
+import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/history.js';
+import { MAX_JSON_DEPTH } from '../../../../model/model.js';
+import { MAX_CHUNK_BYTES } from '../../../../model/stream.js';
+import { measureChunk } from '../../../../model/stream-size.js';
+import { atNextPeriod } from '../../../../shared/clock.js';
+import { codedError } from '../../errors.js';
+import type { SecretMask } from '../../mask.js';
+import type { StepsHost } from './calls.js';
+import type { HistorySync } from './history.js';
+
+const FLUSH_MS = 50;
+/** A segment is stored and read as a whole, so a burst of chunks is split into several segments. */
+const FULL_SEGMENT_BYTES = 32 << 10;
+
+/** The stream as one try of a step sees it. */
+export interface TryStream {
+  readonly emit: (chunk: unknown) => void;
+  /** Sends the remaining chunks. Later chunks are ignored, because a new try may have begun. */
+  end(): void;
+}
+
+export class StreamWriter {
+  readonly #host: StepsHost;
+  readonly #sync: HistorySync;
+  readonly #mask: SecretMask;
+  /** The chunks that have not been sent, by the name of their step. */
+  readonly #buffers = new Map<string, { readonly chunks: string[]; bytes: number }>();
+  /** The steps that have emitted a chunk in this run. */
+  readonly #emittingSteps = new Set<string>();
+  /** The size of the chunks that are buffered or on their way. */
+  #unstoredBytes = 0;
+  #openWrites = 0;
+  #isFlushScheduled = false;
+
+  constructor(host: StepsHost, sync: HistorySync, mask: SecretMask) {
+    this.#host = host;
+    this.#sync = sync;
+    this.#mask = mask;
+  }
+
+  /** A new try resets its step, even if the new try will not emit anything. */
+  beginTry(name: string): TryStream {
+    const { streamLength = 0 } = this.#host.assignment;
+    const mayHaveOlderChunks = streamLength > 0 || this.#emittingSteps.has(name);
+    if (mayHaveOlderChunks) this.#sync.write({ name, chunks: [] });
+
+    let hasEnded = false;
+    return {
+      emit: (chunk) => {
+        if (!hasEnded) this.#emit(name, chunk);
+      },
+      end: () => {
+        hasEnded = true;
+        this.#flush(name);
+      },
+    };
+  }
+
+  #emit(name: string, chunk: unknown): void {
+    if (this.#host.assignment.streamLength === undefined)
+      throw codedError(
+        'upgradeUnfinished',
+        `step '${name}' cannot emit, because streams need release 0.9.0 and a finished upgrade. When all managers have that release, run quorate upgrade finish, and then retry the task`,
+      );
+
+    const json = encodeChunk(name, chunk, this.#mask);
+    const bytes = measureChunk(json);
+    if (this.#unstoredBytes + bytes > MAX_HISTORY_BYTES || this.#sync.hasLostChunks(name))
+      throw codedError(
+        'checkpointsTooLarge',
+        `the stream has no room for a chunk of step '${name}': ${HISTORY_LIMITS}. Emit less, or use continueAsNew`,
+      );
+
+    const buffer = this.#buffers.get(name) ?? { chunks: [], bytes: 0 };
+    buffer.chunks.push(json);
+    buffer.bytes += bytes;
+    this.#buffers.set(name, buffer);
+    this.#emittingSteps.add(name);
+    this.#unstoredBytes += bytes;
+
+    if (buffer.bytes >= FULL_SEGMENT_BYTES) this.#flush(name);
+    else this.#scheduleFlush();
+  }
+
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled || this.#openWrites > 0 || this.#buffers.size === 0) return;
+    this.#isFlushScheduled = true;
+
+    const { clock, port } = this.#host;
+    const flushAll = (): void => {
+      this.#isFlushScheduled = false;
+      for (const name of this.#buffers.keys()) this.#flush(name);
+    };
+    if (port.sendsChunksAtOnce) clock.soon(flushAll);
+    else atNextPeriod(clock, FLUSH_MS, flushAll);
+  }
+
+  #flush(name: string): void {
+    const buffer = this.#buffers.get(name);
+    if (buffer === undefined) return;
+    this.#buffers.delete(name);
+
+    this.#openWrites++;
+    this.#sync.write({ name, chunks: buffer.chunks }, () => {
+      this.#openWrites--;
+      this.#unstoredBytes -= buffer.bytes;
+      this.#scheduleFlush();
+    });
+  }
+}
+
+function encodeChunk(step: string, chunk: unknown, mask: SecretMask): string {
+  const invalidChunk = (reason: string): Error =>
+    codedError('invalidChunk', `step '${step}' cannot emit this chunk: ${reason}`);
+
+  const nonJson = findNonJson(chunk, MAX_JSON_DEPTH);
+  if (nonJson !== null)
+    throw invalidChunk(
+      `chunk${nonJson.path.slice(0, 120)} is ${nonJson.kind}, which is not JSON. Convert it to a string, number, array or plain object`,
+    );
+
+  const json = JSON.stringify(chunk);
+  const bytes = Buffer.byteLength(json);
+  if (bytes > MAX_CHUNK_BYTES)
+    throw invalidChunk(
+      `it has ${bytes} bytes of JSON, and the limit is ${MAX_CHUNK_BYTES}. Split it into smaller chunks`,
+    );
+
+  const secret = mask.findLeak(json);
+  if (secret !== null) throw invalidChunk(`it contains the secret ${secret}. Remove the secret`);
+
+  return json;
+}

@@ -1,0 +1,107 @@
+/** How the managers store a stream, compared with a plain list of chunks for each step. */
+import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
+import { headerOf } from '../../../src/cluster/state/history/records.js';
+import { taskId } from '../../../src/model/ids.js';
+import { isReset, type Segment } from '../../../src/model/stream.js';
+import { measureSegments } from '../../../src/model/stream-size.js';
+import t from '../../exact-tap.js';
+import { isQuick } from '../../slow.js';
+import { seededRandom } from '../../support/seeded-random.js';
+import { Cluster, submit } from './helpers.js';
+
+type ChunksByStep = Record<string, string[]>;
+
+function addSegments(steps: ChunksByStep, segments: readonly Segment[]): void {
+  for (const segment of segments) {
+    if (isReset(segment)) delete steps[segment.name];
+    else steps[segment.name] = [...(steps[segment.name] ?? []), ...segment.chunks];
+  }
+}
+
+function start() {
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.apply(submit('a'));
+  cluster.place();
+
+  const getSource = () => ({ state: cluster.state, lookup: cluster.leader.finished });
+  const getHeader = () => headerOf(cluster.task('a'));
+  const write = (...segments: Segment[]) => cluster.write('a', [], { segments });
+  const measureStored = (): number => {
+    const length = getHeader().counts.streamPart ?? 0;
+    const parts = Array.from({ length }, (_, index) => readPart(getSource(), getHeader(), index));
+    return measureSegments(parts.flat());
+  };
+
+  /** A reader whose pages have a single part. */
+  function createReader() {
+    const steps: ChunksByStep = {};
+    let offset = { part: 0, position: 0 };
+    const readPage = (): boolean => {
+      const { segments, next, hasMore } = readSegments(getSource(), getHeader(), offset, 1);
+      addSegments(steps, segments);
+      offset = next;
+      return hasMore;
+    };
+    const readAll = (): ChunksByStep => (readPage() ? readAll() : steps);
+    return { readPage, readAll };
+  }
+
+  return { cluster, getHeader, write, measureStored, createReader };
+}
+
+t.test('live, slow and late readers all end with the latest try of each step', async (t) => {
+  for (let seed = 1; seed <= (isQuick ? 1 : 6); seed++) {
+    const random = seededRandom(seed);
+    const pick = (count: number): number => random.uint32() % count;
+    const { getHeader, write, measureStored, createReader } = start();
+    const [live, slow] = [createReader(), createReader()];
+    const expected: ChunksByStep = {};
+    let emitted = 0;
+    const createChunk = () => `"${emitted++}${'.'.repeat(pick(5) === 0 ? 2000 : 0)}"`;
+    const createSegment = (): Segment => ({
+      name: `step ${pick(3)}`,
+      chunks: pick(15) === 0 ? [] : Array.from({ length: 1 + pick(4) }, createChunk),
+    });
+
+    for (let round = 0; round < 60; round++) {
+      const segments = Array.from({ length: 1 + pick(3) }, createSegment);
+      write(...segments);
+      addSegments(expected, segments);
+
+      t.same(live.readAll(), expected, `seed ${seed}, round ${round}`);
+      if (pick(2) === 0) slow.readPage();
+    }
+
+    t.same([slow.readAll(), createReader().readAll()], [expected, expected]);
+    t.equal(measureStored(), getHeader().bytes + (getHeader().stream?.obsoleteBytes ?? 0));
+  }
+});
+
+t.test('a long try is hidden at once, and deleted by the following writes', async (t) => {
+  const { cluster, write, measureStored, createReader } = start();
+  const large = { name: 'retried', chunks: [`"${'.'.repeat(10_000)}"`] };
+  write(...Array.from({ length: 10 }, () => large), { name: 'other', chunks: ['0'] });
+
+  write({ name: 'retried', chunks: [] });
+  t.ok(measureStored() > 50_000, 'the work of one write is limited');
+  t.same(createReader().readAll(), { other: ['0'] });
+
+  for (const chunk of ['1', '2']) write({ name: 'retried', chunks: [chunk] });
+  t.ok(measureStored() < 200);
+  t.same(createReader().readAll(), { other: ['0'], retried: ['1', '2'] });
+
+  cluster.apply({ type: 'cancel', taskId: taskId('a'), reason: '', force: true });
+  cluster.apply({ type: 'retry', taskId: taskId('a'), fresh: true });
+  const records = [...cluster.restarted.records.keys()].filter((key) => key.startsWith('i/'));
+  t.same(records, [], 'the stream is deleted with its history');
+});
+
+t.test('a write that is repeated after a failover adds its chunks once', async (t) => {
+  const { cluster, createReader } = start();
+
+  for (const seq of [1, 1, 2, 1])
+    cluster.write('a', [], { seq, segments: [{ name: 'step', chunks: [String(seq)] }] });
+
+  t.same(createReader().readAll(), { step: ['1', '2'] });
+});

@@ -9,6 +9,7 @@ import { join } from 'node:path';
 import { temporary, waitFor } from '../e2e/cluster.js';
 import { BLOCKS } from '../e2e/pages.js';
 import t from '../exact-tap.js';
+import { skipIfDefaultPortsAreTaken } from '../support/default-ports.js';
 import { packageRoot } from '../support/package-root.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
 import { Job } from './job.js';
@@ -33,7 +34,9 @@ const sortShards = (output: string): string =>
       .join(''),
   );
 
-t.test('the examples of README.md print what it shows', async (t) => {
+const skip = await skipIfDefaultPortsAreTaken();
+
+t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const home = temporary(t);
   const project = join(home, 'try-quorate');
   const env = { PATH: process.env['PATH'], HOME: home, ...getNpmEnvironment() };

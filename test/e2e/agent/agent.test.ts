@@ -18,6 +18,7 @@ import { getSocketPath } from '../../../src/client/unix-socket.js';
 import { QuorateClient, type TaskRequest, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import t, { type Test } from '../../exact-tap.js';
+import { skipIfDefaultPortsAreTaken } from '../../support/default-ports.js';
 import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { sdkContract } from '../../unit/sdk/contract.js';
@@ -481,10 +482,13 @@ t.test(
     await terminal.run('quorate submit --id waits --delay 1h -- true');
     await load.progress();
     await terminal.stop();
-    await t.rejects(
-      terminal.run('quorate nodes --request-timeout 100ms'),
-      /quorate agent --data-dir/,
-    );
+    const skip = await skipIfDefaultPortsAreTaken();
+    await t.test('a command says how to start the stopped agent', { skip }, async (t) => {
+      await t.rejects(
+        terminal.run('quorate nodes --request-timeout 100ms'),
+        /quorate agent --data-dir/,
+      );
+    });
     for (const command of growing) {
       await terminal.run(command);
       await load.progress();

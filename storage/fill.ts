@@ -5,10 +5,17 @@ import type { SnapshotMeta } from '../raft/entry.js';
 import { syncPath } from '../system/sync.js';
 import { DATABASE, finishCreation, openDirectory, POSITION } from './directory.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
-import { type SnapshotSource, StorageError } from './storage.js';
+import { type SnapshotSource, type Storage, StorageError } from './storage.js';
 
 /** The folder that holds the data until the data is complete. */
 const UNFINISHED = 'filling';
+
+export interface InitialState {
+  readonly meta: SnapshotMeta;
+  readonly source: SnapshotSource;
+  readonly chunks: AsyncIterable<Uint8Array>;
+  readonly createWrite: () => WriteRequest;
+}
 
 /**
  * Fills an empty directory from the chunks of a snapshot, followed by the write that makes the
@@ -18,12 +25,7 @@ const UNFINISHED = 'filling';
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'maxTailBytes'>,
-  state: {
-    readonly meta: SnapshotMeta;
-    readonly source: SnapshotSource;
-    readonly chunks: AsyncIterable<Uint8Array>;
-    readonly createWrite: () => WriteRequest;
-  },
+  state: InitialState,
 ): Promise<void> {
   const directory = await openDirectory(options.directory);
   if (!directory.isNew)
@@ -38,17 +40,7 @@ export async function fillDirectory(
   try {
     const storage = await openLevelStorage({ ...options, directory: filling, maxTailBytes: 0 });
     try {
-      if (state.meta.index > 0) {
-        const stage = await storage.stageSnapshot(state.meta, state.source);
-        for await (const chunk of state.chunks) await stage.add(chunk);
-        await stage.finish();
-      }
-      await storage.write({
-        writes: [state.createWrite()],
-        state: [],
-        applied: null,
-        compact: null,
-      });
+      await fillStorage(storage, state);
     } finally {
       await storage.close();
     }
@@ -58,4 +50,15 @@ export async function fillDirectory(
   }
   await syncPath(directory.path);
   await finishCreation(directory);
+}
+
+/** The part of `fillDirectory` that needs no file system. The storage must be empty. */
+export async function fillStorage(storage: Storage, state: InitialState): Promise<void> {
+  if (state.meta.index > 0) {
+    const stage = await storage.stageSnapshot(state.meta, state.source);
+    for await (const chunk of state.chunks) await stage.add(chunk);
+    await stage.finish();
+  }
+
+  await storage.write({ writes: [state.createWrite()], state: [], applied: null, compact: null });
 }

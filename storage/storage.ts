@@ -29,7 +29,7 @@ export interface StorageBatch {
   readonly applied: SnapshotMeta | null;
   /**
    * Deletes the log entries up to and including this entry. The entry must already be part of the
-   * durable state.
+   * durable state, or become part of that state in this batch.
    */
   readonly compact: SnapshotMeta | null;
   /** Forces a write and a sync even if nothing changes, in order to test the disk. */

@@ -351,7 +351,8 @@ async function finish(
       // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
       if (context.restore !== null) errors.push(...(await volumes.restore()).map(formatError));
       const isComplete = context.restore !== null && errors.length === 0;
-      await finishRestore(context, cluster, restored, volumes, isComplete);
+      const atMostOnce = context.restore?.atMostOnce ?? restored.atMostOnce;
+      await finishRestore(context, cluster, { ...restored, atMostOnce }, volumes, isComplete);
       return failIfAny(errors);
     }
   }

@@ -1,4 +1,5 @@
 /** What a run learns about the machines and the cluster before it makes its plan. */
+import type { AtMostOnceCounts } from '../model/attempts.js';
 import type { ClusterVersionView } from '../protocol/schemas/cluster.js';
 import type { ManagerView } from '../protocol/schemas/managers.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
@@ -58,6 +59,8 @@ export interface RestoreRecord {
   readonly backup: string;
   /** The machines that had no data when a run of this restore reached them. Their volumes are restored. */
   readonly reinstalled?: readonly string[];
+  /** Absent until the founder has read the backup. */
+  readonly atMostOnce?: AtMostOnceCounts | undefined;
   /** The remaining fields describe the old cluster at the time of the backup. */
   readonly createdAt: number;
   readonly clusterId: string;

@@ -3,9 +3,11 @@
  * machine itself. Each operation can be repeated after an interruption. The operations use only
  * commands that release 0.6.0 has, so the package may be older or newer than this program.
  */
+
 import { createReadStream } from 'node:fs';
 import type { Readable } from 'node:stream';
 import { JOINING, KEYS } from '../../storage/directory.js';
+import type { AtMostOnceCounts } from '../model/attempts.js';
 import { shellQuote as quote } from '../protocol/run-text.js';
 import { formatToken, parseToken } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
@@ -286,11 +288,15 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
   }
 
   /**
-   * Restores a backup file into the empty data directory, and resolves with the id of the cluster.
+   * Restores a backup file into the empty data directory, and resolves with what the restore printed.
    * The directory counts as empty until the restore is complete. The recovery key goes through a
    * pipe, and is never written on the machine. Only a drill works without that key.
    */
-  async restore(backup: Readable, isDrill: boolean, recoveryKey: string | null): Promise<string> {
+  async restore(
+    backup: Readable,
+    isDrill: boolean,
+    recoveryKey: string | null,
+  ): Promise<{ readonly cluster: string; readonly atMostOnce?: AtMostOnceCounts }> {
     const folder = `${DATA_ROOT}/restore`;
     const mode = isDrill ? '--with-secrets' : '--take-over';
     const flags = recoveryKey === null ? '' : `${mode} --recovery-key-file /dev/stdin`;
@@ -304,7 +310,7 @@ ${this.#formatReset()}
 ${this.#formatToken(PLACEHOLDER_TOKEN)}
 rm -f ${CREATING}
 printf %s ${quote(recoveryKey ?? '')} | ${this.#asUser}sh -c "${command}"`;
-    return JSON.parse(await this.#change('restore the backup', script, backup)).cluster;
+    return JSON.parse(await this.#change('restore the backup', script, backup));
   }
 
   /** Prepares the empty data directory to join the cluster whose manager is at `url`. */

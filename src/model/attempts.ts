@@ -40,6 +40,16 @@ export const mayRunAgain = ({ options }: Pick<Task, 'options'>): boolean =>
 /** Whether the task must not start again by itself once its code may have run. */
 export const isAtMostOnce = (task: Task): boolean => !mayRunAgain(task) && isJob(task.options);
 
+/** How many unfinished tasks of a backup run at most once. A restore cannot know what became of them. */
+export interface AtMostOnceCounts {
+  pending: number;
+  /** Includes the tasks that were only assigned. */
+  running: number;
+}
+
+/** Part of the reason of every attempt that a restore has ended. */
+export const RESTORE_REASON = 'restored from a backup';
+
 /**
  * Returns how many lost attempts count towards `maxLostAttempts`. The count starts again whenever
  * the handler finishes a new step. A prefetched attempt that was lost while it may still have been

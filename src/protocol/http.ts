@@ -90,6 +90,10 @@ const TaskFilterFields = {
     maxLength: 512,
     description: 'Selects the tasks with this label, written as NAME=VALUE',
   }),
+  atMostOnce: Type.Boolean({
+    description:
+      'With `true`, selects the jobs that run at most once, because they have `maxAttempts: 1` and allow no lost attempts. With `false`, selects the other tasks',
+  }),
   /** Compared with the time at which a task finished, or was submitted if it is not finished. */
   since: When,
   until: When,

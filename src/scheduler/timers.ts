@@ -1,23 +1,19 @@
+import { nextWaitEndsAt } from '../cluster/queries/due-waits.js';
 import { dueAt } from '../cluster/state/queue.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { ClusterTime } from '../model/time.js';
 
 /** When time alone next changes which tasks wait, or where they may run; Infinity if never. */
-export function nextChangeAt({
-  queues,
-  deadlines,
-  health,
-  graph,
-  histories,
-}: ClusterState): ClusterTime {
+export function nextChangeAt(state: ClusterState): ClusterTime {
+  const { queues, deadlines, health, graph } = state;
   const delayed = queues.delayed.first;
   return Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAt(delayed),
     queues.quarantined.first?.status.quarantinedUntil ?? Number.POSITIVE_INFINITY,
     health.dueAt,
     graph.dueAt,
-    histories.dueAt,
+    nextWaitEndsAt(state),
     deadlines.first?.at ?? Number.POSITIVE_INFINITY,
   );
 }

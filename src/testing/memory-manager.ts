@@ -34,7 +34,7 @@ const CONFIG: ManagerConfig = {
   limits: DEFAULT_LIMITS,
 };
 
-const NO_PEERS: PeerTransport = {
+export const NO_PEERS: PeerTransport = {
   async start() {},
   send() {},
   sendHandoff() {},

@@ -451,13 +451,19 @@ export class WorkerSession {
     this.#rejectedWith = null;
     this.#warnAt = null;
     this.#session = response.session;
+
     // The cluster may have been restored from a backup, so the cached results of children may no
     // longer be valid.
     this.#attempts.resultCache.clear();
+    // A new timeline continues from an older revision, so its updates would not prune these epochs.
+    // And if an older release has made the restore, new attempts may have the same epochs.
+    if (response.cluster.timeline !== this.#cluster?.timeline) this.#finishedEpochs.clear();
+
     this.#heartbeatMs = response.heartbeatMs;
     this.#cluster = response.cluster;
     this.#options.volumes.originId = response.originId ?? response.cluster.id;
     this.#connection.addManagers(response.managers, response.cluster);
+
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
@@ -468,6 +474,7 @@ export class WorkerSession {
       this.#attempts.stop(epoch, 'superseded');
       this.#outbox.drop(epoch);
     }
+
     // Accept any version from now on. That is safe because only a leader with a quorum can register
     // a node, and the worker no longer reads the updates of earlier sessions.
     this.#latestVersion = { term: 0, revision: 0 };

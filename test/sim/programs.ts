@@ -23,7 +23,7 @@ export const exclusiveProgram = (key: string, ms: number, leaseDuration: number)
  * paused or dead. Then only the watchdog ends them, and it takes up to the whole margin for that.
  */
 export function simulatePrograms(
-  world: World,
+  world: Pick<World, 'scheduler' | 'exclusive'>,
   process: Process,
   nodeId: string,
   random: SimRandom,

@@ -8,5 +8,5 @@ export BASE_BUILD=.out/base TAP_TIMEOUT=400
 run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/reporter.js "$@"; }
 
 SEEDS=1..20 run_tests dist/test/restarts/restarts.long.js
-run_tests --test-concurrency=1 dist/test/upgrade/{backup,agent,cluster}.js
+run_tests --test-concurrency=1 dist/test/upgrade/{backup,timelines,agent,cluster}.js
 node dist/test/chaos/upgrade.js --base .out/base "$@"

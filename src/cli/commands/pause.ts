@@ -1,12 +1,18 @@
 import type { Command } from 'commander';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
-import { formatTime, printResult } from '../../terminal/output.js';
+import { formatTime, print, printJson } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 
 /** Creates the commands `pause` and `resume`. */
 export const createPauseCommand = (name: 'pause' | 'resume', description: string): Command =>
   createClusterCommand(name, description).action(async (flags: ClusterFlags) => {
-    printResult(flags, await withClient(flags, (client) => client.cluster[name]()), formatPauses);
+    await withClient(flags, async ({ cluster }) => {
+      if (flags.json === true) return printJson(await cluster[name]());
+
+      const wasPaused = (await cluster.get()).paused.some(({ queue }) => queue === null);
+      const { paused } = await cluster[name]();
+      print([describeChange(name, wasPaused), ...paused.map(formatPause)].join('\n'));
+    });
   });
 
 export const command = (): Command =>
@@ -15,12 +21,10 @@ export const command = (): Command =>
     'Running tasks continue, and new tasks wait. Services are not affected. To pause a single queue, use quorate queues pause.',
   );
 
-function formatPauses({ paused }: PausesResponse): string {
-  if (paused.length === 0) return 'nothing is paused';
-  return paused
-    .map(
-      ({ queue, pausedAt }) =>
-        `${queue === null ? 'everything' : `queue ${queue}`} is paused since ${formatTime(pausedAt)}`,
-    )
-    .join('\n');
+function describeChange(name: 'pause' | 'resume', wasPaused: boolean): string {
+  if (name === 'pause') return wasPaused ? 'the cluster was already paused' : 'paused the cluster';
+  return wasPaused ? 'resumed the cluster' : 'the cluster was not paused';
 }
+
+const formatPause = ({ queue, pausedAt }: PausesResponse['paused'][number]): string =>
+  `${queue === null ? 'everything' : `queue ${queue}`} is paused since ${formatTime(pausedAt)}`;

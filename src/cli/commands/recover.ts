@@ -5,6 +5,7 @@ import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
 import type { ReplayFailure } from '../../manager/bootstrap/replay.js';
 import type { CommandRef } from '../../manager/bootstrap/void.js';
 import { ConfigError } from '../../manager/shared/config.js';
+import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { EXIT, ExitError, formatErrorMessage, UsageError } from '../../terminal/exit.js';
 import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
@@ -71,7 +72,7 @@ export const command = (): Command =>
           printStderr('nothing was changed');
           throw new ExitError(EXIT.failed);
         }
-        const timeline = await recovery.begin(systemRandom);
+        const timeline = await recovery.begin(systemRandom, systemClock.wallMs());
         if (json === true) printJson({ event: 'recovered', timeline, backup });
         else
           print(

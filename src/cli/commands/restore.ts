@@ -18,6 +18,7 @@ import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { print, printStderr } from '../../terminal/output.js';
+import { listTaskChecks } from '../../terminal/restore-checks.js';
 import { withProgress } from '../lib/backup-files.js';
 import {
   addChoiceOptions,
@@ -143,15 +144,32 @@ async function restoreFile(
       printStderr(
         'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
       );
-    const { directory, clusterId, timeline, missingSecrets, offChannels, secrets, lines } =
-      await withFirstCredentials(out, undefined, () => restoreAs({}));
+    const {
+      directory,
+      clusterId,
+      timeline,
+      missingSecrets,
+      offChannels,
+      atMostOnce,
+      secrets,
+      lines,
+    } = await withFirstCredentials(out, undefined, () => restoreAs({}));
     announce(
       json === true,
-      { ...event, cluster: clusterId, timeline, data: directory, missingSecrets, ...secrets },
+      {
+        ...event,
+        cluster: clusterId,
+        timeline,
+        data: directory,
+        missingSecrets,
+        atMostOnce,
+        ...secrets,
+      },
       [
         `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${header.clusterId}. To replace that cluster, restore with --take-over instead.`,
         `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
         'No task is started before you run: quorate resume',
+        ...listTaskChecks(atMostOnce).map((check) => `- ${check}`),
         ...formatMissingSecrets(header, missingSecrets),
         ...formatOffChannels(offChannels),
         ...lines,
@@ -166,7 +184,7 @@ async function restoreFile(
     printStderr(formatMissingCaWarning(header, key !== null));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
-  const { directory, timeline, missingSecrets, offChannels } = await restoreAs({
+  const { directory, timeline, missingSecrets, offChannels, atMostOnce } = await restoreAs({
     takeOver: { cas: cas ?? storedCas },
   });
   for (const path of findLeftVolumes(directory, managerName))
@@ -175,10 +193,11 @@ async function restoreFile(
     );
   announce(
     json === true,
-    { ...event, cluster: header.clusterId, timeline, data: directory, missingSecrets },
+    { ...event, cluster: header.clusterId, timeline, data: directory, missingSecrets, atMostOnce },
     [
       `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
+      ...listTaskChecks(atMostOnce).map((check) => `- ${check}`),
       ...formatMissingSecrets(header, missingSecrets),
       ...formatOffChannels(offChannels),
       'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',

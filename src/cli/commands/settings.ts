@@ -42,11 +42,14 @@ export const command = (): Command =>
           '--max-payload-storage',
         ),
       });
+
       await withClient(flags, async (client) => {
         const view = await (Object.keys(changes).length === 0
           ? client.cluster.getSettings()
           : client.cluster.updateSettings(changes));
         if (flags.json === true) return printJson(view);
+
+        if (Object.keys(changes).length > 0) print(`${describeChanges(flags)}\n`);
         if (view.name) print(`name            ${view.name}`);
         print(`max-state-size  ${size(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
@@ -56,6 +59,18 @@ export const command = (): Command =>
         print(`used            ${size(view.stateBytes)}`);
         print(`\nmax-payload-storage  ${size(view.maxPayloadStorageBytes)}`);
         print(`used                 ${size(view.payloadStorageBytes)}`);
-        if (!view.autoCreateVolumes) print('\nauto-create-volumes  false');
+        print(`\nauto-create-volumes  ${view.autoCreateVolumes}`);
       });
     });
+
+function describeChanges(flags: Flags): string {
+  const given = omitUndefined({
+    name: flags.name === '' ? '""' : flags.name,
+    'max-state-size': flags.maxStateSize,
+    'max-payload-storage': flags.maxPayloadStorage,
+    'auto-create-volumes': flags.autoCreateVolumes,
+  });
+  return Object.entries(given)
+    .map(([setting, value]) => `set ${setting} to ${value}`)
+    .join('\n');
+}

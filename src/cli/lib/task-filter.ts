@@ -27,6 +27,7 @@ export interface FilterFlags {
   group?: string;
   key?: string;
   label?: string;
+  atMostOnce?: boolean;
   since?: string;
   until?: string;
   text?: string;
@@ -62,6 +63,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--group <name>', 'only tasks of this group')
     .option('--key <key>', 'only tasks with this unique key')
     .option('--label <NAME=VALUE>', 'only tasks with this label')
+    .option('--at-most-once', 'only tasks that have a single attempt, even if their worker is lost')
     .option(
       '--since <time>',
       'only tasks that finished since this time, such as 2h (ago) or 2026-12-24T18:00:00Z. For an unfinished task, the time of its submit counts',
@@ -83,7 +85,7 @@ export function parseFilter(
 ): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
-  const { kind, service, fingerprint } = flags;
+  const { kind, service, fingerprint, atMostOnce } = flags;
   if (fingerprint !== undefined && !isFingerprint(fingerprint))
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
@@ -100,6 +102,7 @@ export function parseFilter(
     group,
     key,
     label,
+    atMostOnce,
     since: parseOptional(parseTime, since, '--since', wallMs),
     until: parseOptional(parseTime, until, '--until', wallMs),
     text,

@@ -315,8 +315,11 @@ function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Out
   return ok(context);
 }
 
-/** Skips all epochs and sessions that may have been used after the state was saved. */
-const TIMELINE_GAP = 2 ** 40;
+/**
+ * Skips the epochs and sessions that the saved timeline may have used since. Later timelines are
+ * skipped by manager/bootstrap/counters.ts.
+ */
+export const TIMELINE_GAP = 2 ** 40;
 
 function beginTimeline(
   context: ApplyContext,

@@ -1,3 +1,4 @@
+import { isAtMostOnce } from '../../model/attempts.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import type { TaskId } from '../../model/ids.js';
 import { type KindFilter, matchesKind } from '../../model/kind.js';
@@ -32,6 +33,7 @@ export interface TaskQuery {
   /** A unique key. */
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
+  readonly atMostOnce: boolean | null;
   /** Inclusive bounds on when a task finished or, if it is unfinished, was submitted. */
   readonly sinceMs: ClusterTime;
   readonly untilMs: ClusterTime;
@@ -48,6 +50,7 @@ export const ANY_TASK: TaskQuery = {
   group: null,
   key: null,
   label: null,
+  atMostOnce: null,
   sinceMs: 0,
   untilMs: Number.POSITIVE_INFINITY,
   text: null,
@@ -68,6 +71,8 @@ export function matches(filter: TaskQuery, task: Task, read: TextReader): boolea
   if (filter.queue !== null && queueOf(task) !== filter.queue) return false;
   if (filter.group !== null && task.own.group !== filter.group) return false;
   if (key !== null && unique?.key !== key) return false;
+  if (filter.atMostOnce !== null && isAtMostOnce(task) !== filter.atMostOnce) return false;
+
   const timeMs = getTaskTime(task);
   if (timeMs < filter.sinceMs || timeMs > filter.untilMs) return false;
   if (label === null) return true;
@@ -92,7 +97,7 @@ export function containsText(
   text: string,
   payloadContains: (payload: Payload) => boolean,
 ): boolean {
-  const { attempts, result } = task.status;
+  const { attempts, result, revocation } = task.status;
   const { id, run, input } = task;
   const { unique, labels } = task.own;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
@@ -108,7 +113,7 @@ export function containsText(
     return true;
   const isInError = ({ reason, errors }: (typeof attempts)[number]): boolean =>
     has(reason) || (errors.length > 0 && has(formatErrorChain({ error: reason, errors })));
-  if (attempts.some(isInError)) return true;
+  if (attempts.some(isInError) || has(revocation?.reason)) return true;
   return result !== null && (has(result.error) || has(result.output) || isInValue(result.payload));
 }
 

@@ -2,6 +2,7 @@
 
 import type { ResponseOf } from '../../protocol/http.js';
 import { formatTime, pluralize } from '../../terminal/output.js';
+import { listTaskChecks } from '../../terminal/restore-checks.js';
 import type { ClusterApi } from '../api.js';
 import type { LedCluster, RestoreRecord } from '../facts.js';
 import { API_PORT } from '../layout.js';
@@ -66,7 +67,8 @@ export function describeRestore(record: RestoreRecord, outcome: Outcome): string
   const checks = [
     record.isDrill
       ? `Look at the copy, for example with quorate tasks. It has ${pluralize(pendingTasks, 'pending task')}.`
-      : `Check the ${pluralize(pendingTasks, 'pending task')} with quorate tasks --state pending. A task that ran after the backup will run again, unless you cancel it.`,
+      : `Check the ${pluralize(pendingTasks, 'pending task')} with quorate tasks --state pending.`,
+    ...(record.isDrill ? [] : listTaskChecks(record.atMostOnce)),
     !record.isDrill &&
       'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.',
     stale.length > 0 &&

@@ -1,4 +1,5 @@
 /** Gathers what the plan of a restore needs (plan.ts), and puts the backup on the first manager. */
+
 import { existsSync } from 'node:fs';
 import { readCredentials } from '../../backups/credentials.js';
 import type { ObjectStore } from '../../backups/object-store.js';
@@ -6,6 +7,7 @@ import { openStore } from '../../backups/store.js';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import type { BackupHeader } from '../../manager/backup/header.js';
 import { parseAddressBook } from '../../manager/members/address-book.js';
+import type { AtMostOnceCounts } from '../../model/attempts.js';
 import { DEFAULT_BACKUP_EVERY_MS, DEFAULT_REGION } from '../../model/backup.js';
 import { systemClock } from '../../shared/clock.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
@@ -46,6 +48,8 @@ const listManagers = ({ meta }: BackupHeader): RestoreRecord['managers'] =>
   parseAddressBook(meta.configuration).managers.map(({ name, api }) => ({ name, api }));
 
 export class Restore {
+  /** What the founder has counted in the backup, if this run has restored the backup. */
+  atMostOnce: AtMostOnceCounts | undefined;
   readonly #options: RestoreOptions;
   readonly #file: ClusterFile;
   readonly #keys: readonly string[];
@@ -157,7 +161,15 @@ export class Restore {
     await host.stopIfEmpty();
     // A drill that gets no secrets has no use for the key, so the key stays on this computer.
     const needsKey = !record.isDrill || this.#options.withSecrets;
-    const clusterId = await host.restore(read(), record.isDrill, needsKey ? recoveryKey : null);
+    const { cluster: clusterId, atMostOnce } = await host.restore(
+      read(),
+      record.isDrill,
+      needsKey ? recoveryKey : null,
+    );
+    this.atMostOnce = atMostOnce;
+    // The checklist needs these counts, and a later run may be the one that prints the checklist.
+    if (atMostOnce !== undefined) await host.noteRestoring({ ...record, atMostOnce });
+
     await host.install(founder.wanted, clusterDigest(clusterId));
     report(founder, `starting cluster ${clusterId}`);
   }

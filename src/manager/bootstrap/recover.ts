@@ -4,13 +4,14 @@ import type { LogIndex } from '../../../raft/ids.js';
 import { RETIRED } from '../../../storage/directory.js';
 import { type DiskRejection, type Divergence, PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
+import type { WallTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import type { Random } from '../../shared/random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import { requireNoQuorum } from './live-cluster.js';
-import { type ReplayFailure, readUnapplied, replayLog } from './replay.js';
+import { type Replay, type ReplayFailure, readUnapplied, replayLog } from './replay.js';
 import { copyStopped, openStopped } from './stopped.js';
-import { beginTimeline } from './timeline.js';
+import { beginTimeline, createCheckpoint } from './timeline.js';
 import {
   type CommandRef,
   findEffects,
@@ -62,19 +63,21 @@ export class Recovery {
   readonly failure: ReplayFailure | null;
   readonly #directory: string;
   readonly #storage: Storage;
+  readonly #replay: Replay;
   readonly #plan: VoidPlan | null;
 
   private constructor(
     directory: string,
     storage: Storage,
     survivor: Survivor,
-    failure: ReplayFailure | null,
+    replay: Replay & { readonly failure: ReplayFailure | null },
     plan: VoidPlan | null,
   ) {
     this.#directory = directory;
     this.#storage = storage;
     this.survivor = survivor;
-    this.failure = failure;
+    this.failure = replay.failure;
+    this.#replay = replay;
     this.#plan = plan;
   }
 
@@ -89,7 +92,8 @@ export class Recovery {
       await requireNoQuorum(identity.clusterId, configuration);
       const original = await readUnapplied(storage);
       const { entries, voided } = voidCommands(original, applied.index, toVoid);
-      const { state, failure } = await replayLog(storage, entries);
+      const replay = await replayLog(storage, entries);
+      const { state, failure } = replay;
       const { counts } = state;
       const plan =
         voided[0] === undefined || failure !== null
@@ -113,7 +117,7 @@ export class Recovery {
         rejected: plan?.rejected ?? [],
         released: plan?.releases.flatMap(({ items }) => items.map(({ taskId }) => taskId)) ?? [],
       };
-      return new Recovery(directory, storage, survivor, failure, plan);
+      return new Recovery(directory, storage, survivor, replay, plan);
     } catch (error) {
       await storage.close();
       throw error;
@@ -129,16 +133,18 @@ export class Recovery {
    * Begins a new timeline, in which this manager is the only one. Returns the timeline. Rejects
    * with the error of `failure`, if there is one.
    */
-  async begin(random: Random): Promise<string> {
+  async begin(random: Random, wallMs: WallTime): Promise<string> {
     if (this.failure !== null) throw this.failure.error;
     const plan = this.#plan;
     if (plan !== null)
       await copyStopped(this.#directory, this.#storage, plan.original, this.backup as string);
-    const { timeline, known } = await beginTimeline(
-      this.#storage,
-      random,
-      plan === null ? {} : { rewritten: plan.rewritten, commands: plan.releases },
-    );
+
+    // An empty log cannot be replaced by a snapshot, so it keeps its counters.
+    const hasEntries = this.survivor.lastIndex > 0;
+    const { timeline, known } = await beginTimeline(this.#storage, random, {
+      ...(plan !== null && { rewritten: plan.rewritten, commands: plan.releases }),
+      ...(hasEntries && { checkpoint: createCheckpoint(this.#replay, wallMs) }),
+    });
     new PeerStore(this.#directory).reset(known);
     return formatTimeline(timeline);
   }

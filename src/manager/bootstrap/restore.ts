@@ -1,17 +1,22 @@
 import { v4 } from 'uuid';
 import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { fillDirectory } from '../../../storage/fill.js';
+import { fillDirectory, type InitialState } from '../../../storage/fill.js';
 import { PeerStore } from '../../../storage/peer-book.js';
 import {
   ACCESS_KEY,
   decodeAccess,
+  decodeMeta,
+  decodePack,
   encodeAccess,
   encodeRecord,
+  META_KEY,
   RECORD_VERSION,
+  UNFINISHED_RANGE,
 } from '../../cluster/codec/records.js';
 import { findEntityKind, NODE_OWNERS, NODES, SECRETS } from '../../cluster/state/entities.js';
 import type { CertificateAuthority } from '../../model/access.js';
+import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model/attempts.js';
 import type { Command } from '../../model/command.js';
 import { findValue } from '../../model/secret.js';
 import type { WallTime } from '../../model/time.js';
@@ -32,6 +37,8 @@ import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
 import { encodeAddressBook, type ManagerEntry, parseAddressBook } from '../members/address-book.js';
+import type { KnownBook } from '../members/members.js';
+import { encodeTimelineCounters } from './counters.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { ensureEmptyDirectory, retireDirectory } from './prepare.js';
@@ -39,7 +46,7 @@ import { createTimelineEntries } from './timeline.js';
 
 /** Server ids to skip: some may have been assigned since the backup, and ids are never reused. */
 const ID_GAP = 1000;
-const LOST_REASON = 'the cluster was restored from a backup';
+const LOST_REASON = `the cluster was ${RESTORE_REASON}`;
 
 /** Decrypts a backup's CAs, or returns null if it has none. Throws BackupError on a wrong key. */
 export function decryptCas(
@@ -95,6 +102,13 @@ export interface RestoreOptions {
   readonly wallMs: WallTime;
 }
 
+/** What the operator must be told about the records of a backup. */
+export interface RestoreFindings {
+  readonly missingSecrets: string[];
+  readonly offChannels: string[];
+  readonly atMostOnce: AtMostOnceCounts;
+}
+
 /**
  * Restores the cluster of a backup into an empty directory: a new timeline with one manager,
  * paused. Attempts that ran at the time of the backup are lost, and their tasks are pending again.
@@ -103,15 +117,10 @@ export interface RestoreOptions {
  */
 export async function restore(
   backup: Backup,
-  { directory: path, name, takeOver, onReplaced, secrets, random, wallMs }: RestoreOptions,
-): Promise<{
-  directory: string;
-  clusterId: string;
-  timeline: string;
-  missingSecrets: string[];
-  offChannels: string[];
-}> {
-  const { clusterId: originId, meta, tls } = backup.header;
+  options: RestoreOptions,
+): Promise<RestoreFindings & { directory: string; clusterId: string; timeline: string }> {
+  const { directory: path, takeOver, onReplaced, random, wallMs } = options;
+  const { clusterId: originId, meta } = backup.header;
   const { version, recordVersion, clusterVersion } = backup.header;
   if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
     throw new BackupError(
@@ -120,11 +129,61 @@ export async function restore(
     );
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
-  const clusterId = isIndependent ? randomString(random, 20) : originId;
-  const cas = takeOver?.cas ?? null;
+
   const retiredPath = onReplaced === undefined ? null : await retireDirectory(path);
   if (retiredPath !== null) onReplaced?.(retiredPath);
   const directory = await ensureEmptyDirectory(path);
+
+  const clusterId = isIndependent ? randomString(random, 20) : originId;
+  const cas = takeOver?.cas ?? null;
+  const addresses = parseAddressBook(meta.configuration).managers.flatMap(({ api, peer }) => [
+    api,
+    peer,
+  ]);
+  writeOrigin(
+    directory,
+    isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
+  );
+  if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
+  else writeKeyring(directory, { cas, own: null });
+
+  const { self, timeline, known, state, findings } = planTimeline(backup, options);
+  new PeerStore(directory).saveBook(known);
+  await fillDirectory(
+    {
+      directory,
+      clusterId,
+      serverId: self,
+      bootstrap: UNKNOWN_CLUSTER,
+      randomIncarnation: () => v4({ random: uuidBytes(random) }),
+    },
+    state,
+  );
+  return { directory, clusterId, timeline, ...findings };
+}
+
+type TimelineOptions = Omit<RestoreOptions, 'directory' | 'onReplaced'>;
+
+/** Everything that the storage of a restored manager begins with. */
+interface TimelinePlan {
+  readonly self: ServerId;
+  readonly timeline: string;
+  readonly known: KnownBook;
+  readonly state: InitialState;
+  /** Complete only after the chunks of `state` have been stored. */
+  readonly findings: RestoreFindings;
+}
+
+/** The part of `restore` that needs neither files nor a network. */
+export function planTimeline(
+  backup: Pick<Backup, 'chunks'> & {
+    readonly header: Pick<BackupHeader, 'clusterId' | 'meta' | 'tls'>;
+  },
+  options: TimelineOptions,
+): TimelinePlan {
+  const { name, takeOver, random, wallMs } = options;
+  const { clusterId: originId, meta, tls } = backup.header;
+
   const oldBook = parseAddressBook(meta.configuration);
   const self = serverId(oldBook.nextId + ID_GAP);
   // The old cluster may have begun more timelines since, and others may have restored this backup
@@ -139,19 +198,53 @@ export async function restore(
     minVoters: 0,
     managers: [createPlaceholderEntry(self, name, tls, random)],
   });
+
+  const { filter, mapValue, commands, findings } = createRecordEditor(options);
   const newTerm = term(meta.term + 1);
+  const restoredFrom = takeOver === undefined ? originId : undefined;
+  const state: InitialState = {
+    meta,
+    source: { clusterId: originId, filter, mapValue },
+    chunks: backup.chunks(),
+    createWrite: () => ({
+      seq: 1 as WriteSeq,
+      hardState: { term: newTerm, vote: self, commit: meta.index },
+      truncateFrom: null,
+      snapshot: meta,
+      entries: createTimelineEntries(
+        { after: meta.index, term: newTerm, self, book },
+        commands,
+        restoredFrom,
+      ),
+    }),
+  };
+
+  const known = { index: plus(meta.index, 1), text: book };
+  return { self, timeline: formatTimeline(timeline), known, state, findings };
+}
+
+/**
+ * Decides which records of a backup are restored, and with which values. As the records pass through
+ * `filter` and `mapValue`, the editor collects the timeline's first commands, and its findings.
+ */
+function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
+  const isIndependent = takeOver === undefined;
+  const atMostOnce = { pending: 0, running: 0 };
 
   const commands: Command[] = [{ type: 'pause', queue: null, includesServices: true }];
   let previousCa: string | null = null;
-  for (const ca of cas ?? []) {
+  for (const ca of takeOver?.cas ?? []) {
     commands.push({ type: 'addCa', ca, after: previousCa });
     previousCa = ca.certificate;
   }
-  /** Whether to keep a record. As a side effect, collects the commands for each node. */
+
   const filter = (key: string, value: Uint8Array): boolean => {
+    if (key.startsWith(UNFINISHED_RANGE.gte)) countAtMostOnce(atMostOnce, value);
+
     const kind = findEntityKind(key);
     if (key === ACCESS_KEY || kind === NODE_OWNERS) return !isIndependent;
     if (kind !== NODES) return true;
+
     const { id, session, state } = NODES.decode(value);
     // Mark the node as lost, because its attempts belong to the old timeline. Its worker can
     // rejoin.
@@ -170,14 +263,18 @@ export async function restore(
   const missingSecrets: string[] = [];
   const offChannels: string[] = [];
   const mapValue = (key: string, value: Uint8Array): Uint8Array => {
+    if (key === META_KEY) return encodeTimelineCounters(decodeMeta(value), wallMs);
+
     const credentials = key === ACCESS_KEY ? findCredentials(secrets) : null;
     if (credentials !== null)
       return encodeAccess(withCredentials(decodeAccess(value), credentials));
+
     if (isChannelKey(key)) {
       const channel = restoreChannel(value, secrets, isIndependent);
       if (channel.target === null) offChannels.push(channel.name);
       return encodeRecord(channel);
     }
+
     if (!isSecretKey(key)) return value;
     const stored = SECRETS.decode(value);
     const secret = { ...stored, values: secrets?.[stored.id] ?? stored.values };
@@ -185,42 +282,12 @@ export async function restore(
     return encodeRecord(secret);
   };
 
-  const addresses = oldBook.managers.flatMap(({ api, peer }) => [api, peer]);
-  writeOrigin(
-    directory,
-    isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
-  );
-  if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
-  else writeKeyring(directory, { cas, own: null });
-  const entries = () =>
-    createTimelineEntries(
-      { after: meta.index, term: newTerm, self, book },
-      commands,
-      isIndependent ? originId : undefined,
-    );
-  new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
-  await fillDirectory(
-    {
-      directory,
-      clusterId,
-      serverId: self,
-      bootstrap: UNKNOWN_CLUSTER,
-      randomIncarnation: () => v4({ random: uuidBytes(random) }),
-    },
-    {
-      meta,
-      source: { clusterId: originId, filter, mapValue },
-      chunks: backup.chunks(),
-      createWrite: () => ({
-        seq: 1 as WriteSeq,
-        hardState: { term: newTerm, vote: self, commit: meta.index },
-        truncateFrom: null,
-        snapshot: meta,
-        entries: entries(),
-      }),
-    },
-  );
-  return { directory, clusterId, timeline: formatTimeline(timeline), missingSecrets, offChannels };
+  return { filter, mapValue, commands, findings: { missingSecrets, offChannels, atMostOnce } };
+}
+
+function countAtMostOnce(counts: AtMostOnceCounts, pack: Uint8Array): void {
+  for (const { status } of decodePack(pack).filter(isAtMostOnce))
+    counts[status.state === 'pending' ? 'pending' : 'running']++;
 }
 
 /** Uses addresses at which nothing listens. The manager reports its own when it first starts. */

@@ -10,8 +10,10 @@ import {
 } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import type { Storage } from '../../../storage/storage.js';
+import { META_KEY } from '../../cluster/codec/records.js';
 import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import type { Command } from '../../model/command.js';
+import type { WallTime } from '../../model/time.js';
 import type { Timeline } from '../../protocol/timeline.js';
 import { type Random, randomString } from '../../shared/random.js';
 import {
@@ -22,6 +24,8 @@ import {
   parseAddressBook,
 } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
+import { encodeTimelineCounters } from './counters.js';
+import type { Replay } from './replay.js';
 
 /** The membership on a recoverable disk, or an `error` that completes "the disk ...". */
 export type RecoveryCheck =
@@ -46,13 +50,28 @@ export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): R
   return { configuration: newest, book, self };
 }
 
+/** The state at the end of a survivor's log, as the changes to its stored state. */
+type Checkpoint = Pick<Replay, 'applied' | 'changes'>;
+
+/** Gives the replay of a whole log the counters of a timeline that begins now. */
+export function createCheckpoint(
+  { state, applied, changes }: Replay,
+  wallMs: WallTime,
+): Checkpoint {
+  const counters = { key: META_KEY, value: encodeTimelineCounters(state, wallMs) };
+  return { applied, changes: [...changes.filter(({ key }) => key !== META_KEY), counters] };
+}
+
 /**
  * Begins a new timeline, in which this manager is the only one: appends a configuration with it
- * alone, in a new term. Keeps the whole log. Nothing else may write to the storage while it is
+ * alone, in a new term. No command is lost. Nothing else may write to the storage while it is
  * open. The caller must save the returned address book.
  *
  * In the same write, `rewritten` replaces the end of the log, entry for entry. That is safe only
  * here, because no manager of the old timeline can join the new one. `commands` are its first.
+ *
+ * The same write also stores `checkpoint`, and deletes the entries that the checkpoint includes. A
+ * manager that joins must receive the new counters in a snapshot, because no entry contains them.
  */
 export async function beginTimeline(
   storage: Storage,
@@ -60,11 +79,17 @@ export async function beginTimeline(
   {
     rewritten = [],
     commands = [],
-  }: { readonly rewritten?: readonly Entry[]; readonly commands?: readonly Command[] } = {},
+    checkpoint,
+  }: {
+    readonly rewritten?: readonly Entry[];
+    readonly commands?: readonly Command[];
+    readonly checkpoint?: Checkpoint;
+  } = {},
 ): Promise<{ readonly timeline: Timeline; readonly known: KnownBook }> {
   const inspected = inspectRecoverable(storage);
   if ('error' in inspected)
     throw new Error(`no timeline can begin from this disk: it ${inspected.error}`);
+
   const { lastIndex, hardState } = storage.recovered;
   const { self } = inspected;
   const timeline = { number: inspected.book.timeline.number + 1, nonce: randomString(random, 8) };
@@ -79,19 +104,21 @@ export async function beginTimeline(
     { after: lastIndex, term: newTerm, self: self.id, book },
     commands,
   );
+
+  const applied = checkpoint?.applied ?? null;
   await storage.write({
     writes: [
       {
         seq: 1 as WriteSeq,
-        hardState: { term: newTerm, vote: self.id, commit: hardState.commit },
+        hardState: { term: newTerm, vote: self.id, commit: applied?.index ?? hardState.commit },
         truncateFrom: rewritten[0]?.index ?? null,
         snapshot: null,
         entries: [...rewritten, ...entries],
       },
     ],
-    state: [],
-    applied: null,
-    compact: null,
+    state: checkpoint?.changes ?? [],
+    applied,
+    compact: applied,
   });
   return { timeline, known: { index: plus(lastIndex, 1), text: book } };
 }

@@ -79,6 +79,10 @@ export class FinishedEpochs {
     this.#queue.push({ epoch, revision });
   }
 
+  clear(): void {
+    this.pruneThrough(Number.POSITIVE_INFINITY);
+  }
+
   /** Drops the epochs that no update after this revision can list. */
   pruneThrough(revision: number): void {
     while (

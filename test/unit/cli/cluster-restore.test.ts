@@ -118,6 +118,9 @@ t.test('the DNS records are changed before the work starts, but not for a drill'
   const outcome = { cluster, blockedVolumes: [], stale: [], isPaused: true, pendingTasks: 0 };
   t.match(describeRestore(RECORD, outcome).join('\n'), /DNS records.*quorate resume$/s);
   t.notMatch(describeRestore({ ...RECORD, isDrill: true }, outcome).join('\n'), /DNS/);
+
+  const counted = describeRestore({ ...RECORD, atMostOnce: { pending: 3, running: 2 } }, outcome);
+  t.match(counted.join('\n'), /cancel --force.*3 pending tasks.*2 running tasks.*quorate signal/s);
 });
 
 const parseBackups = (text: string) =>

@@ -15,6 +15,7 @@ import {
   signalKey,
 } from '../../../model/stored-history.js';
 import { getCause } from '../../../model/workflow.js';
+import { nextWaitEndsAt } from '../../queries/due-waits.js';
 import { changeTask } from '../../state/change-task.js';
 import { findRemains } from '../../state/finished.js';
 import {
@@ -152,7 +153,7 @@ export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, 
 /** Ends the sleeps, backoffs and waits for signals whose time is over, the earliest first. */
 export function endDueWaits(context: ApplyContext): void {
   const { histories, tasks, nowMs } = context.state;
-  const isDue = () => histories.dueAt <= nowMs;
+  const isDue = () => nextWaitEndsAt(context.state) <= nowMs;
   doBoundedWork(context, MAX_ENDS_PER_BATCH, isDue, () => {
     const wait = histories.next as OpenWait;
     const task = tasks.get(wait.taskId) as TaskEntry;

@@ -2,7 +2,8 @@
 export const ALL_TASKS = '';
 /**
  * This one pauses the internal queues, and so the tasks of services. Only a restore sets it, beside
- * ALL_TASKS, because a restored copy of a cluster must start nothing.
+ * ALL_TASKS, because a restored copy of a cluster must start nothing. While it is set, schedules
+ * submit nothing, and the waits of handlers do not time out.
  */
 export const ALL_SERVICES = ' ';
 

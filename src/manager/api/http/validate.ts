@@ -265,14 +265,18 @@ function show(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 76)}..."` : text;
 }
 
-/** Converts query strings to numbers where the schema says so. The validator rejects the rest. */
+/** Converts query strings to the numbers and booleans of the schema. The validator rejects the rest. */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
-  const numbers = Object.entries((schema as JsonSchema).properties ?? {})
-    .filter(([, field]) =>
-      (field.anyOf ?? [field]).some(({ type }) => type === 'integer' || type === 'number'),
-    )
-    .map(([name]) => name);
+  const findFields = (...types: unknown[]): string[] =>
+    Object.entries((schema as JsonSchema).properties ?? {})
+      .filter(([, field]) => (field.anyOf ?? [field]).some(({ type }) => types.includes(type)))
+      .map(([name]) => name);
+  const numbers = findFields('integer', 'number');
+  const booleans = findFields('boolean');
+
   return (query) => {
+    for (const name of booleans)
+      if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
     for (const name of numbers) {
       const text = query[name];
       if (typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text))

@@ -1,3 +1,4 @@
+import { nextWaitEndsAt } from '../../../cluster/queries/due-waits.js';
 import { lastClockSegment } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
@@ -50,9 +51,9 @@ export const timerController = ({ stats }: ControllerContext): Controller => ({
     if (dueAt === null || dueAt > now.cluster) return;
     stats.ticks += 1;
     // What the last batch has left over does not wait for the replica's next tick.
-    const { deadlines, histories, nowMs } = state;
+    const { deadlines, nowMs } = state;
     const requeue =
-      histories.dueAt <= nowMs || (deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= nowMs;
+      nextWaitEndsAt(state) <= nowMs || (deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= nowMs;
     yield { commands: [{ type: 'tick' }], requeue };
   },
 });

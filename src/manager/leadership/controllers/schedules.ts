@@ -1,3 +1,4 @@
+import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { checkRunSpace, storedBytes, unexpandedBytes } from '../../../cluster/state/usage.js';
 import type { Command } from '../../../model/command.js';
@@ -96,18 +97,23 @@ export class DueSchedules {
     let tasks = 0;
     let searches = 0;
     let waiting = 0;
+    // The pause after a restore counts as downtime, so `catchUp` decides what runs at the resume.
+    const isPausedByRestore = state.paused.has(ALL_SERVICES);
+
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
-      // It stays due until its task fits.
       const submits =
         !schedule.paused && (schedule.dueAt !== null || schedule.waitingRuns.length > 0);
       const runBytes = submits ? storedBytes(schedule.task) : 0;
       const maxRuns = submits
         ? Math.floor((diskBytes - batch.storedBytes) / runBytes)
         : Number.POSITIVE_INFINITY;
-      if (submits && (maxRuns < 1 || checkRunSpace(state, schedule) !== null)) {
+      const staysDue =
+        submits && (isPausedByRestore || maxRuns < 1 || checkRunSpace(state, schedule) !== null);
+      if (staysDue) {
         if (++waiting >= MAX_TASKS) break;
         continue;
       }
+
       const command = this.#inFlight.has(schedule)
         ? null
         : this.#createCommand(
@@ -130,6 +136,7 @@ export class DueSchedules {
           patterns.add(key);
         }
       }
+
       batch.full = tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
       if (batch.full) break;
       if (searches >= MAX_SEARCHES) break;

@@ -68,7 +68,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
       { clusterId, tasks: 20, others: lost.map((id) => ({ name: `m${id}` })) },
       what,
     );
-    await recovery.begin(systemRandom);
+    await recovery.begin(systemRandom, Date.now());
     await recovery.close();
     await trio.start(survivor);
     await Promise.all(blank);

@@ -49,7 +49,7 @@ t.test('recover begins a new timeline, in which the survivor is the only voter',
     tasks: 0,
     others: [{ name: 'm1' }, { name: 'm3' }],
   });
-  const timeline = await recovery.begin(systemRandom);
+  const timeline = await recovery.begin(systemRandom, Date.now());
   await recovery.close();
 
   const storage = await open(directory);
@@ -142,14 +142,14 @@ for (const stored of [0, 1])
       { ...ref(4, 1), command: 'cancel bad', reason: 'taskNotFound' },
     ]);
     t.strictSame(released, ['next'], 'it would have the epoch that bad had');
-    await recovery.begin(systemRandom);
+    await recovery.begin(systemRandom, Date.parse('2026-01-01T00:00:07Z'));
     await recovery.close();
 
     const states = async (path: string) => {
       const { tasks, epoch } = await readState(path);
       return [epoch, ...['old', 'next', 'last'].map((id) => tasks.get(taskId(id))?.status.state)];
     };
-    t.strictSame(await states(directory), [2 + 2 ** 40, 'assigned', 'pending', 'pending']);
+    t.strictSame(await states(directory), [7e6 + 2 ** 40, 'assigned', 'pending', 'pending']);
     const copy = recovery.backup as string;
     t.strictSame(await states(copy), [3, 'assigned', 'assigned', 'pending'], 'the copy');
   });

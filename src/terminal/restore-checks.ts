@@ -1,0 +1,18 @@
+/** What an operator must check about the tasks of a restored cluster, however it was restored. */
+
+import { type AtMostOnceCounts, RESTORE_REASON } from '../model/attempts.js';
+import { pluralize } from './output.js';
+
+/** Returns one paragraph for each check. `counts` is absent if an older release made the restore. */
+export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
+  const { pending = 0, running = 0 } = counts ?? {};
+  const checks = [
+    'A task that ran after the backup will run again. If you know that its work is done, end it with quorate cancel --force ID. Without --force, a handler with steps would undo that work.',
+    pending > 0 &&
+      `The backup has ${pluralize(pending, 'pending task')} with maxAttempts: 1. Even such a task will run a second time if it ran after the backup. List them with: quorate tasks --at-most-once --state pending --limit 0`,
+    running > 0 &&
+      `The backup has ${pluralize(running, 'running task')} with maxAttempts: 1. Such a task now fails, although it may have succeeded, so check its work before you retry it. List them with: quorate tasks --at-most-once --text '${RESTORE_REASON}' --limit 0`,
+    'Signals that were sent after the backup are lost. Send them again with quorate signal before you resume, or their waits may time out. If quorate tasks ID shows that a wait has already timed out, see "Lost signals" in docs/operations/restore.md.',
+  ];
+  return checks.filter((check) => check !== false);
+}

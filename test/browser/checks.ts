@@ -36,9 +36,16 @@ export const listParts: ListParts = () => [
   },
   {
     name: 'ai-agent',
-    what: 'examples/ai-agent repeats no finished call and no text when its worker is killed.',
+    what: 'examples/ai-agent repeats no finished call and no text through a reload, a killed worker and a failover, and copes with a faulty model. It needs the npm registry.',
     tier: 'rotation',
-    guards: ['examples/ai-agent', 'src/worker/executors/handler/steps'],
+    guards: [
+      'examples/ai-agent',
+      'docs/guides/streams.md',
+      'src/client/stream.ts',
+      'src/cli/lib/print-stream.ts',
+      'src/dashboard/views/tasks/stream.tsx',
+      'src/worker/executors/handler/steps',
+    ],
     command: runTests(['browser/ai-agent.long']),
     tools: ['chromium'],
   },

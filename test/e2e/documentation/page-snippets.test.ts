@@ -103,6 +103,7 @@ t.test(
           (await terminal.run(`'${process.execPath}' runner.js ${address}`));
       });
     t.equal(printed['docs/guides/logs.md'], 'output\noutput\n');
+    t.equal(printed['docs/guides/streams.md'], 'succeeded []\n');
     t.equal(printed['docs/guides/workflows.md'], '/album.zip\n');
     t.equal(printed['docs/operations/events.md'], 'task.succeeded\n');
     t.match((await cluster.cli('schedules')).stdout, /nightly/);

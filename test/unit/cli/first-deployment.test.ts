@@ -19,7 +19,12 @@ t.test('the first release takes thirteen commands, and a later release takes two
 });
 
 t.test('the examples name the packed file of this release', async (t) => {
-  for (const file of ['hello/cluster.yaml', 'hello/package.json', 'bookshop/cluster.yaml'])
+  for (const file of [
+    'ai-agent/package.json',
+    'hello/cluster.yaml',
+    'hello/package.json',
+    'bookshop/cluster.yaml',
+  ])
     t.match(
       readFileSync(join(packageRoot(), 'examples', file), 'utf8'),
       containing(`quorate-${packageVersion()}.tgz`),

@@ -1,9 +1,9 @@
 /*
  * Sends the chunks that the steps of one run emit. A model produces a token every few milliseconds,
  * and a commit for each token would overload the managers. So the writer collects the chunks, and
- * sends them at the next multiple of FLUSH_MS. All the streams of a thread are due at the same
+ * sends them at the next multiple of a period. All the streams of a thread are due at the same
  * moment, which lets them share a report. If the managers are slow, the writer waits for its previous
- * write, and the next write simply has more chunks.
+ * write and takes a longer period, so the next write simply has more chunks.
  *
  * The chunks take the same queue as the entries of the history. A try flushes its chunks before its
  * outcome is appended, so a step whose value is stored has all of its chunks stored too.
@@ -19,7 +19,8 @@ import type { SecretMask } from '../../mask.js';
 import type { StepsHost } from './calls.js';
 import type { HistorySync } from './history.js';
 
-const FLUSH_MS = 50;
+const MIN_PERIOD_MS = 50;
+const MAX_PERIOD_MS = 200;
 /** A segment is stored and read as a whole, so a burst of chunks is split into several segments. */
 const FULL_SEGMENT_BYTES = 32 << 10;
 
@@ -41,6 +42,7 @@ export class StreamWriter {
   /** The size of the chunks that are buffered or on their way. */
   #unstoredBytes = 0;
   #openWrites = 0;
+  #lastWriteMs = 0;
   #isFlushScheduled = false;
 
   constructor(host: StepsHost, sync: HistorySync, mask: SecretMask) {
@@ -103,7 +105,7 @@ export class StreamWriter {
       for (const name of this.#buffers.keys()) this.#flush(name);
     };
     if (port.sendsChunksAtOnce) clock.soon(flushAll);
-    else atNextPeriod(clock, FLUSH_MS, flushAll);
+    else atNextPeriod(clock, choosePeriodMs(this.#lastWriteMs), flushAll);
   }
 
   #flush(name: string): void {
@@ -111,13 +113,26 @@ export class StreamWriter {
     if (buffer === undefined) return;
     this.#buffers.delete(name);
 
+    const { clock } = this.#host;
+    const sentAt = clock.nowMs();
     this.#openWrites++;
     this.#sync.write({ name, chunks: buffer.chunks }, () => {
       this.#openWrites--;
+      this.#lastWriteMs = clock.nowMs() - sentAt;
       this.#unstoredBytes -= buffer.bytes;
       this.#scheduleFlush();
     });
   }
+}
+
+/**
+ * Hundreds of streams would keep the leader busy all the time. A period of twice the duration of a
+ * write leaves time for other tasks. The period doubles, so that all streams stay in step.
+ */
+function choosePeriodMs(lastWriteMs: number): number {
+  let periodMs = MIN_PERIOD_MS;
+  while (periodMs < 2 * lastWriteMs && periodMs < MAX_PERIOD_MS) periodMs *= 2;
+  return periodMs;
 }
 
 function encodeChunk(step: string, chunk: unknown, mask: SecretMask): string {

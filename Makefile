@@ -41,7 +41,7 @@ $(DASHBOARD): $(NODE_MODULES) $(DASHBOARD_SOURCES)
 
 build: $(DIST) ## compile to dist/
 
-demo: build ## hash node_modules on a cluster while its leader and a worker are killed
+demo: build ## hash 5,000 files on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
 test: build ## run the quick tests (FILES='dist/test/unit/raft/*.test.js' selects files)

@@ -37,23 +37,24 @@ import { report } from './report.js';
  * 1: one was broken.
  */
 
+const DEFAULT_FILES = 5000;
+const DEFAULT_COMMANDS = 100;
+
 const HELP = `make demo, or node dist/bench/demo/demo.js [flags]
-  --files N     only the first N files (default: every file under node_modules)
-  --commands N  also hash N of them with ${HASH_COMMAND[0]} (default 400)
+  --files N     hash N of the files under node_modules (default ${DEFAULT_FILES})
+  --commands N  also hash N of them with ${HASH_COMMAND[0]} (default ${DEFAULT_COMMANDS})
   --seed N      order of the work (default 1)
   --keep        keep the data directory
 Environment variables: QUORATE_DEMO_FILES, _COMMANDS, _SEED, _KEEP=1.`;
 
-const BATCH = 250;
+const BATCH = 100;
 const BATCHES_AT_ONCE = 4;
 /**
- * The maximum number of unfinished tasks. It paces the submits, so that tasks are still arriving
- * when the leader is killed.
+ * The largest share of all tasks that may be unfinished. It paces the submits, so that tasks are
+ * still arriving when the leader is killed.
  */
-const MAX_OPEN = 3000;
+const MAX_OPEN_SHARE = 0.1;
 const POLL_MS = 50;
-/** Completions between the failover and the death of a worker. */
-const WORK_BETWEEN = 300;
 const PROBE_PAUSE_MS = 5;
 const DEADLINE_MS = 180_000;
 const FAILOVER_WINDOW_MS = 10_000;
@@ -86,8 +87,12 @@ function options(): Options {
   };
   const { env } = process;
   return {
-    files: number(values.files ?? env['QUORATE_DEMO_FILES'], '--files', Number.POSITIVE_INFINITY),
-    commands: number(values.commands ?? env['QUORATE_DEMO_COMMANDS'], '--commands', 400),
+    files: number(values.files ?? env['QUORATE_DEMO_FILES'], '--files', DEFAULT_FILES),
+    commands: number(
+      values.commands ?? env['QUORATE_DEMO_COMMANDS'],
+      '--commands',
+      DEFAULT_COMMANDS,
+    ),
     seed: number(values.seed ?? env['QUORATE_DEMO_SEED'], '--seed', 1),
     keep: values.keep === true || env['QUORATE_DEMO_KEEP'] === '1',
   };
@@ -101,6 +106,11 @@ class Demo {
   readonly #probes: Acknowledgement[] = [];
   readonly #perSecond: number[] = [];
   #completed = 0;
+  /**
+   * The share of all tasks that may be submitted so far. Without this limit, the work would run ahead
+   * while the demo prepares a fault, and on a busy machine the fault would come at the very end.
+   */
+  #allowedShare = 1 / 4;
   #probing = true;
   #over = false;
   #cluster: LocalCluster | null = null;
@@ -163,15 +173,20 @@ class Demo {
       total: pieces.length,
       note: `${formatCount(this.#acknowledged.size)} acknowledged`,
     }));
-    const background = Promise.all([this.#probe(cluster), this.#count(cluster, workMs)]);
+
+    const probe = this.#probe(cluster);
+    const background = Promise.all([probe, this.#count(cluster, workMs)]);
     const trouble = this.#injectFaults(cluster, client, pieces.length);
     const work = async (): Promise<void> => {
       await Promise.all([this.#submit(client, pieces), trouble]);
       this.#probing = false;
+      // Otherwise the last probe could arrive after the wait below, and would look lost.
+      await probe;
       await this.#untilDone(cluster);
     };
     // The background work ends only when stopped, or with an error that ends the demo.
     await Promise.race([work(), background.then(() => new Promise<never>(() => {}))]);
+
     const workedMs = systemClock.nowMs() - workMs;
     this.#over = true;
     await background;
@@ -191,6 +206,7 @@ class Demo {
     const digests = await digestAll(files, 4, () => {
       counted += 1;
     }).finally(() => counting.stop());
+
     await this.#until('all managers are at the same revision', () => sameRevision(cluster));
     const managers = await everyView(cluster);
     const expected = new Map<string, string | null>(
@@ -208,6 +224,7 @@ class Demo {
       managers,
       journal,
     });
+
     process.stdout.write(
       `${report({
         verdict,
@@ -227,15 +244,20 @@ class Demo {
     return verdict.kept;
   }
 
-  /** Submits in batches, a few at a time, while fewer than MAX_OPEN tasks are unfinished. */
+  /** Submits in batches, a few at a time, and keeps pace with the completions. */
   async #submit(client: QuorateClient, pieces: readonly Piece[]): Promise<void> {
+    const maxOpen = Math.max(BATCH, pieces.length * MAX_OPEN_SHARE);
     let next = 0;
+
     const lane = async (): Promise<void> => {
       while (next < pieces.length) {
-        if (this.#acknowledged.size - this.#completed > MAX_OPEN) {
+        const isAhead =
+          next - this.#completed >= maxOpen || next > pieces.length * this.#allowedShare;
+        if (isAhead) {
           await sleep(systemClock, POLL_MS);
           continue;
         }
+
         const portion = pieces.slice(next, next + BATCH);
         next += portion.length;
         for (const result of await client.submitMany(portion.map(getTask))) {
@@ -295,21 +317,40 @@ class Demo {
     client: QuorateClient,
     total: number,
   ): Promise<{ killedMs: number; before: TaskRecord[]; leader: number; worker: string }> {
-    await this.#until(
-      'a third of the tasks is completed',
-      async () => this.#completed >= total / 3,
-    );
-    const before: TaskRecord[] = [];
-    for await (const task of client.listTasks({ state: 'succeeded' })) before.push(getRecord(task));
+    const untilCompleted = (share: number) =>
+      this.#until(
+        `${Math.round(share * 100)} % of the tasks are completed`,
+        async () => this.#completed >= total * share,
+      );
+
+    await untilCompleted(1 / 5);
+    const before = (await client.listTasks({ state: 'succeeded' })).map(getRecord);
+
+    this.#allowedShare = 1 / 2;
+    await untilCompleted(1 / 3);
+    const { leader, killedMs } = await this.#killLeader(cluster, total);
+
+    this.#allowedShare = 1;
+    await untilCompleted(2 / 3);
+    const worker = await this.#killWorker(cluster);
+
+    await this.#restartManager(cluster, leader);
+    return { killedMs, before, leader, worker };
+  }
+
+  /** Resolves when the next leader has acknowledged a submit. */
+  async #killLeader(cluster: LocalCluster, total: number) {
     const leader = await cluster.leader();
     const victim = cluster.managers.get(leader);
     if (victim === undefined)
       throw new Error(`the cluster says that manager ${leader} leads, which was never started`);
+
     const killedMs = systemClock.nowMs();
     await cluster.kill(victim);
     this.#say(
       `${colorize(process.stderr, 'red', 'SIGKILL')} to manager ${leader}, the leader, at ${formatCount(this.#completed)} of ${formatCount(total)} completions`,
     );
+
     await this.#until(
       'a submit is acknowledged after the leader was killed',
       async () => (this.#probes.at(-1)?.sentMs ?? 0) > killedMs,
@@ -318,24 +359,27 @@ class Demo {
     this.#say(
       `manager ${await cluster.leader()} leads; the longest pause between two acknowledged submits was ${gap === null ? '?' : Math.round(gap)} ms`,
     );
+    return { leader, killedMs };
+  }
+
+  async #killWorker(cluster: LocalCluster): Promise<string> {
     const worker = 'node-3';
     const busy = cluster.workers.get(worker);
     if (busy === undefined) throw new Error(`${worker} was never started`);
-    // Wait until the workers are working for the new leader.
-    const enough = Math.min(this.#completed + WORK_BETWEEN, total * 0.9);
-    await this.#until(
-      `${WORK_BETWEEN} more tasks are completed under the new leader`,
-      async () => this.#completed >= enough,
-    );
+
     await cluster.kill(busy);
     this.#say(
       `${colorize(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`,
     );
-    await sleep(systemClock, 1000);
-    const { revision } = (await cluster.startManager(leader).ready.then(() => cluster.view())) ?? {
-      revision: 0,
-    };
+    return worker;
+  }
+
+  /** Starts the former leader again, and resolves when that manager has caught up. */
+  async #restartManager(cluster: LocalCluster, leader: number): Promise<void> {
+    await cluster.startManager(leader).ready;
+    const revision = (await cluster.view())?.revision ?? 0;
     this.#say(`manager ${leader} is started again on its old data`);
+
     await this.#until(
       `manager ${leader} catches up`,
       async () =>
@@ -343,7 +387,6 @@ class Demo {
           ?.revision ?? -1) >= revision,
     );
     this.#say(`manager ${leader} has caught up with revision ${formatCount(revision)}`);
-    return { killedMs, before, leader, worker };
   }
 
   async #untilDone(cluster: LocalCluster): Promise<void> {

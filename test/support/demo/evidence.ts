@@ -1,7 +1,14 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createHttpTransport } from '../../../src/client/index.js';
+import {
+  createHttpTransport,
+  type RequestResult,
+  type Transport,
+} from '../../../src/client/index.js';
+import { RETRYABLE_CODES } from '../../../src/client/retry.js';
+import type { ResponseOf } from '../../../src/protocol/http.js';
 import type { TaskView } from '../../../src/protocol/schemas/tasks.js';
+import { type Clock, sleep, systemClock } from '../../../src/shared/clock.js';
 import type { LocalCluster } from '../local-cluster.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';
 import { getDigest } from './work.js';
@@ -9,6 +16,10 @@ import { getDigest } from './work.js';
 /** Gathers what the verdict needs from a cluster of real processes. */
 
 const PAGE = 1000;
+const REQUEST_OPTIONS = { timeoutMs: 30_000 };
+const RETRY_PAUSE_MS = 250;
+/** For how long one request is repeated. */
+export const READ_DEADLINE_MS = 120_000;
 
 export const getRecord = (task: TaskView): TaskRecord => ({
   id: task.id,
@@ -32,40 +43,55 @@ export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
  * leader.
  */
 export async function everyView(cluster: LocalCluster): Promise<Evidence['managers']> {
-  const call = createHttpTransport(cluster.credentials);
+  const transport = createHttpTransport(cluster.credentials);
   try {
-    return await Promise.all(
-      cluster.places.map(async ({ serverId, address }) => {
-        const tasks: TaskRecord[] = [];
-        let cursor: string | null = null;
-        do {
-          const query: { limit: number; cursor?: string } = {
-            limit: PAGE,
-            ...(cursor === null ? {} : { cursor }),
-          };
-          const page = await call.call(
-            address,
-            'listTasks',
-            { params: {}, query, body: null },
-            { timeoutMs: 30_000 },
-          );
-          if (page.kind !== 'ok')
-            throw new Error(
-              `manager ${serverId} could not list its tasks: ${page.kind === 'rejected' ? page.problem.detail : page.reason}`,
-            );
-          for (const task of page.response.tasks) tasks.push(getRecord(task));
-          cursor = page.response.cursor;
-        } while (cursor !== null);
-        return {
-          serverId,
-          tasks,
-          succeeded: (await cluster.client.cluster.getAt(address)).tasks.succeeded,
-        };
-      }),
-    );
+    return await Promise.all(cluster.places.map((place) => readManager(transport, place)));
   } finally {
-    await call.close();
+    await transport.close();
   }
+}
+
+/**
+ * Reads the tasks of one manager. On a busy machine, a manager can lose its leader for a moment. A
+ * client would then turn to another manager, but the evidence has to come from this manager.
+ */
+export async function readManager(
+  transport: Transport,
+  { serverId, address }: { readonly serverId: number; readonly address: string },
+  clock: Clock = systemClock,
+): Promise<Evidence['managers'][number]> {
+  async function retry<Name extends 'listTasks' | 'getCluster'>(
+    send: () => Promise<RequestResult<Name>>,
+  ): Promise<ResponseOf<Name>> {
+    const deadline = clock.nowMs() + READ_DEADLINE_MS;
+    for (;;) {
+      const result = await send();
+      if (result.kind === 'ok') return result.response;
+
+      const isRetryable = result.kind !== 'rejected' || RETRYABLE_CODES.has(result.problem.code);
+      if (!isRetryable || clock.nowMs() >= deadline) {
+        const reason = result.kind === 'rejected' ? result.problem.detail : result.reason;
+        throw new Error(`manager ${serverId} could not list its tasks: ${reason}`);
+      }
+      await sleep(clock, RETRY_PAUSE_MS);
+    }
+  }
+
+  const tasks: TaskRecord[] = [];
+  let query: { limit: number; cursor?: string } = { limit: PAGE };
+  for (;;) {
+    const page = await retry<'listTasks'>(() =>
+      transport.call(address, 'listTasks', { params: {}, query, body: null }, REQUEST_OPTIONS),
+    );
+    tasks.push(...page.tasks.map(getRecord));
+    if (page.cursor === null) break;
+    query = { limit: PAGE, cursor: page.cursor };
+  }
+
+  const view = await retry<'getCluster'>(() =>
+    transport.call(address, 'getCluster', { params: {}, query: {}, body: null }, REQUEST_OPTIONS),
+  );
+  return { serverId, tasks, succeeded: view.tasks.succeeded };
 }
 
 /** Reads every journal in the directory. Each worker process has one. */

@@ -1,7 +1,6 @@
 /** Encrypts or decrypts its standard input to its standard output. An error ends the thread. */
 
 import { once } from 'node:events';
-import { buffer } from 'node:stream/consumers';
 import { ReadableStream } from 'node:stream/web';
 import { workerData } from 'node:worker_threads';
 import { Decrypter, Encrypter } from 'age-encryption';
@@ -20,8 +19,6 @@ async function transform(
   if ('fileKey' in job)
     decrypter.addIdentity({ unwrapFileKey: () => Buffer.from(job.fileKey, 'hex') });
   else decrypter.addIdentity(job.identity);
-  if ('opensHeader' in job)
-    return ReadableStream.from([await decrypter.decryptHeader(await buffer(input))]);
   return decrypter.decrypt(input);
 }
 

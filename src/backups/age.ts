@@ -3,14 +3,12 @@
  * needs about a second for 50 MiB, so each stream gets its own thread, and Raft is not delayed.
  */
 
-import { Readable } from 'node:stream';
-import { buffer } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import { startAgeThread } from './start-age-thread.js';
 
 export type AgeJob =
   | { readonly recipient: string }
-  | { readonly identity: string; readonly opensHeader?: true }
+  | { readonly identity: string }
   | { readonly fileKey: string };
 
 /** The library has rejected its input, for example because the ciphertext was changed or cut off. */
@@ -29,13 +27,6 @@ export const decrypt = (
   encrypted: AsyncIterable<Uint8Array>,
   identity: string,
 ): AsyncIterable<Uint8Array> => runInThread({ identity }, encrypted);
-
-/** Returns the key of one file in hex, given the file's header. Throws an AgeError. */
-export async function openFileKey(header: Uint8Array, identity: string): Promise<string> {
-  return (
-    await buffer(runInThread({ identity, opensHeader: true }, Readable.from([header])))
-  ).toString('hex');
-}
 
 /** Like `decrypt`, with the key from `openFileKey`, which opens no other file. */
 export const decryptWithFileKey = (

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { BackupName, StoredBackup } from '../model/backup.js';
-import { AgeError, decrypt, openFileKey } from './age.js';
+import { AgeError, decrypt } from './age.js';
 import { backupDamaged } from './errors.js';
 import { findKey, toAgeIdentity } from './keys.js';
 import { toKey } from './layout.js';
@@ -28,26 +28,6 @@ export async function readHeader(store: ObjectStore, backup: StoredBackup): Prom
     if (start.length > MAX_HEADER_BYTES) break;
   }
   throw backupDamaged(backup, 'it does not begin with an age header');
-}
-
-/** Returns the key of this one backup in hex. Throws recoveryKeyWrong or backupDamaged. */
-export async function openBackupKey(
-  backup: StoredBackup,
-  header: Uint8Array,
-  keys: readonly string[],
-): Promise<string> {
-  const identity = toAgeIdentity(
-    findKey(
-      backup,
-      keys.map((key) => key.trim()),
-    ),
-  );
-  try {
-    return await openFileKey(header, identity);
-  } catch (error) {
-    if (!(error instanceof AgeError)) throw error;
-    throw backupDamaged(backup, `its header cannot be decrypted (${error.message})`);
-  }
 }
 
 /** Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest. */

@@ -15,7 +15,7 @@ const PKCS8_HEADER = Buffer.from('302e020100300506032b656e04220420', 'hex');
 const RAW_BYTES = 32;
 
 /** Accepts a recovery key or an age identity. The error never quotes the text, which may be a secret. */
-function parsePrivateKey(text: string): KeyObject {
+export function parsePrivateKey(text: string): KeyObject {
   try {
     const der = text.startsWith(RECOVERY_KEY_PREFIX)
       ? Buffer.from(text.slice(RECOVERY_KEY_PREFIX.length), 'base64url')

@@ -52,3 +52,21 @@ t.test(
     }
   },
 );
+
+/** About a tenth above the size in 0.9.0. Before you raise this limit, look at what has come in. */
+const MAX_CLIENT_BYTES = 260_000;
+
+t.test('a minified bundle of the client is small, and lacks the library for age', async (t) => {
+  const { metafile, outputFiles } = await build({
+    entryPoints: [join(packageRoot(), 'dist/lib/client.js')],
+    bundle: true,
+    minify: true,
+    platform: 'node',
+    write: false,
+    metafile: true,
+  });
+  const bytes = outputFiles.reduce((sum, { contents }) => sum + contents.length, 0);
+
+  t.notMatch(Object.keys(metafile.inputs).join('\n'), /age-thread/);
+  t.ok(bytes < MAX_CLIENT_BYTES, `the bundle has ${bytes} bytes`);
+});

@@ -18,15 +18,14 @@ const STORE_WAIT = '15s';
 
 /** Opens the key of each backup in a plan. Throws recoveryKeyWrong or backupDamaged. */
 export async function toRestoreRequest(plan: RestorePlan, recoveryKeys: readonly string[]) {
-  const { openBackupKey } = await import('../../backups/download.js');
+  const { openBackupKey } = await import('../../backups/file-key.js');
   const volumes = [];
   for (const { name, replaces, backup, header } of plan.volumes)
     volumes.push({
       name,
       replacedId: replaces?.id ?? null,
       backupId: backup?.id ?? null,
-      fileKey:
-        backup && (await openBackupKey(backup, Buffer.from(header ?? '', 'base64'), recoveryKeys)),
+      fileKey: backup && openBackupKey(backup, Buffer.from(header ?? '', 'base64'), recoveryKeys),
     });
   return { params: { id: volumes[0]?.name ?? '' }, body: { nodeId: plan.nodeId, volumes } };
 }

@@ -32,7 +32,7 @@ export const listParts: ListParts = (size) => [
     name: 'e2e',
     what: 'The tests that start many real processes pass, which `make test` leaves out.',
     tier: 'ci',
-    command: runTests(listFiles(), { concurrency: 2 }),
+    command: ['bash', 'test/e2e/in-own-tmp.sh', ...runTests(listFiles(), { concurrency: 2 })],
     env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
     toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
   },

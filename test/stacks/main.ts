@@ -3,19 +3,18 @@
  * a cluster with TLS. Arguments select checks by name. The tools are locked in tools/.
  */
 import assert from 'node:assert/strict';
-import { type ChildProcess, execFile } from 'node:child_process';
+import { type ChildProcess, execFile, spawnSync } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import {
   cpSync,
+  existsSync,
   mkdirSync,
-  mkdtempSync,
   readFileSync,
   rmSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs';
-import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import type { Readable } from 'node:stream';
 import { promisify } from 'node:util';
@@ -25,6 +24,7 @@ import { silentLogger } from '../../src/shared/logger.js';
 import { fetchWith } from '../e2e/http.js';
 import { LocalCluster } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';
+import { temporary } from '../support/processes.js';
 import {
   checkNestGuide,
   checkNextGuide,
@@ -41,7 +41,7 @@ const TOOLS = join(ROOT, 'test/stacks/tools');
 /** Below the tools, so that it finds them. */
 const PROJECT = join(TOOLS, '.out');
 /** Has no node_modules above it. */
-const OUTSIDE = mkdtempSync(join(tmpdir(), 'quorate-stacks-'));
+const OUTSIDE = temporary('stacks');
 const tools = JSON.parse(readFileSync(join(TOOLS, 'package.json'), 'utf8')).dependencies;
 
 const cluster = await LocalCluster.start({ managers: 1, workers: [], directory: OUTSIDE });
@@ -62,10 +62,18 @@ const env = {
   QUORATE_TOKEN: credentials.token,
   QUORATE_WORKER_TOKEN: workerToken,
   QUORATE_DATA_DIR: OUTSIDE,
+  PM2_HOME: join(OUTSIDE, 'pm2'),
   ROOT,
   OUTSIDE,
 };
 const children: ChildProcess[] = [];
+
+// An interruption skips every `finally`, and does not reach the daemon of pm2. This listener must
+// run before OUTSIDE is removed, because that folder has the daemon's socket.
+process.prependListener('exit', () => {
+  for (const child of children) child.kill('SIGKILL');
+  if (existsSync(env.PM2_HOME)) spawnSync('pm2', ['kill'], { env, timeout: 60_000 });
+});
 
 /** Runs one command in the project. Rejects unless it exits with 0. */
 function run(command: string) {

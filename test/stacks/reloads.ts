@@ -72,7 +72,7 @@ export async function checkPm2({ outside, run }: Project, mode: 'fork' | 'cluste
   const [dataDir, ledger] = [join(outside, `pm2-${mode}`), join(outside, `ledger-${mode}`)];
   const pm2 = (args: string) =>
     run(
-      `PM2_HOME=$OUTSIDE/pm2 PM2_DISABLE_VERSION_CHECK=true PM2_DISCRETE_MODE=true AGENT_DIR=${dataDir} LEDGER=${ledger} pm2 ${args}`,
+      `PM2_DISABLE_VERSION_CHECK=true PM2_DISCRETE_MODE=true AGENT_DIR=${dataDir} LEDGER=${ledger} pm2 ${args}`,
     );
   const list = async (): Promise<{ pid: number; pm2_env: { restart_time: number } }[]> =>
     JSON.parse((await pm2('jlist')).stdout);

@@ -1,12 +1,18 @@
 /** What becomes of a job when somebody else stops its container, or its engine. */
-import { existsSync, writeFileSync } from 'node:fs';
+
+import { once } from 'node:events';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
+import { DockerClient } from '../../../src/worker/executors/docker/client.js';
+import { listFirstProcesses } from '../../../src/worker/executors/docker/networks/namespaces.js';
 import { ExitWatch } from '../../../src/worker/executors/docker/process-exit.js';
+import { EXIT_CHECK_MS } from '../../../src/worker/executors/docker/unreported-exit.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { createExecutor } from '../../engine/executor.js';
-import t from '../../exact-tap.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { temporary, waitFor } from '../cluster.js';
 
@@ -19,11 +25,49 @@ const ON_DOCKER = {
   timeout: 0,
 };
 
+/** The id of a container's first process as this process sees it, or 0. */
+async function findPid(containerId: string): Promise<number> {
+  const processes = await listFirstProcesses();
+  return Number(processes.find(({ cgroup }) => cgroup.includes(containerId))?.pid ?? 0);
+}
+
+/** Returns a socket that passes each request on to the engine, except the waits for an exit. */
+async function swallowWaits(t: Test, engineSocket: string): Promise<string> {
+  const path = join(temporary(t), 'proxy.sock');
+  const proxy = createServer((caller) => {
+    caller.on('error', () => {});
+    caller.once('data', (request) => {
+      if (request.includes('/wait')) return;
+      const engine = connect(engineSocket).on('error', () => caller.destroy());
+      engine.write(request);
+      caller.pipe(engine).pipe(caller);
+    });
+  });
+  t.teardown(() => void proxy.close());
+  await once(proxy.listen(path), 'listening');
+  return path;
+}
+
 t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ hasLiveRestore: true });
   const source = temporary(t);
   let engineLagMs = 0;
-  const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + engineLagMs };
+  const exitChecks = { intervalMs: EXIT_CHECK_MS, count: 0 };
+  const clock = {
+    ...systemClock,
+    wallMs: () => systemClock.wallMs() + engineLagMs,
+    after(ms: number, call: () => void) {
+      if (ms !== EXIT_CHECK_MS) return systemClock.after(ms, call);
+      exitChecks.count += 1;
+      return systemClock.after(exitChecks.intervalMs, call);
+    },
+  };
+  const hurryExitChecks = (t: Test): void => {
+    Object.assign(exitChecks, { intervalMs: 20, count: 0 });
+    t.teardown(() => {
+      exitChecks.intervalMs = EXIT_CHECK_MS;
+    });
+  };
   const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' }, () => {}, clock);
   t.teardown(() => executor.close(() => false).finally(() => engine.close()));
   await executor.open();
@@ -67,6 +111,70 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       result: { exitCode: 0, error: /^containerStopped: / },
     });
     t.match(await reloaded.attempt.done, { state: 'succeeded' });
+  });
+
+  await t.test('a stop is noticed although its event is missing', { timeout: 0 }, async (t) => {
+    // Podman leaves the event out only if it loses a race, so this test always removes the event.
+    const { events } = DockerClient.prototype;
+    t.capture(DockerClient.prototype, 'events', async function (this: DockerClient, id, wallMs) {
+      return (await events.call(this, id, wallMs)).filter((action) => action !== 'stop');
+    });
+
+    const job = await startJob('no-event', EXITS_CLEANLY);
+    engine.docker('stop', job.id);
+    t.match(await job.attempt.done, { state: 'failed', result: { error: /^containerStopped: / } });
+  });
+
+  await t.test('an exit is noticed although its report is lost', { timeout: 0 }, async (t) => {
+    const script = 'until [ -e /in/unreported.go ]; do sleep 0.1; done';
+    const id = engine.docker(
+      'run',
+      '-d',
+      '--network=none',
+      '-v',
+      `${source}:/in`,
+      IMAGE,
+      'sh',
+      '-c',
+      script,
+    );
+    hurryExitChecks(t);
+    const docker = new DockerClient(await swallowWaits(t, engine.socket), clock);
+    t.teardown(() => docker.close());
+
+    let hasExited = false;
+    const waiting = docker.wait(id).finally(() => {
+      hasExited = true;
+    });
+    await waitFor('many checks', () => exitChecks.count > 20);
+    t.equal(hasExited, false, 'a running container has no time limit');
+
+    writeFileSync(join(source, 'unreported.go'), '');
+    await waitFor('the exit', () => hasExited);
+    await t.resolves(waiting);
+  });
+
+  await t.test('an attempt fails if the engine never learns of the exit', ON_DOCKER, async (t) => {
+    // Unlike a usual engine, the private engine counts its process ids in a namespace of its own.
+    const { inspect } = DockerClient.prototype;
+    t.capture(DockerClient.prototype, 'inspect', async function (this: DockerClient, id) {
+      const details = await inspect.call(this, id);
+      return { ...details, State: { ...details.State, Pid: await findPid(id) } };
+    });
+
+    hurryExitChecks(t);
+    const job = await startJob('stuck', 'true');
+    await waitFor('the first check', () => exitChecks.count > 0);
+
+    // The parent of the container's first process is the shim that tells the engine of the exit.
+    const pid = await findPid(job.id);
+    const shim = Number(/^PPid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]);
+    process.kill(shim, 'SIGSTOP');
+    t.teardown(() => void process.kill(shim, 'SIGCONT'));
+
+    job.finish();
+    await waitFor('the outcome', () => job.seen.hasEnded);
+    t.match(await job.attempt.done, { state: 'failed', result: { error: /^exitUnreported: / } });
   });
 
   await t.test("jobs end although the engine's clock is an hour behind", ON_DOCKER, async (t) => {

@@ -9,7 +9,7 @@ import type { MonotonicTime, WallTime } from '../../../model/time.js';
 import { splitImageName } from '../../../protocol/image-name.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { TerminalSize } from '../../../protocol/schemas/exec.js';
-import { sleep, systemClock, type Timer } from '../../../shared/clock.js';
+import { type Clock, sleep, systemClock, type Timer } from '../../../shared/clock.js';
 import {
   findCgroupOf,
   measureGroup,
@@ -20,6 +20,7 @@ import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
 import { runCheckCommand } from './check-command.js';
 import { findContextHost, type RegistryLogin } from './docker-config.js';
+import { type EngineClaim, findUnreportedExit } from './unreported-exit.js';
 
 /** The engine rejected a call, with this HTTP status and message. */
 export class DockerApiError extends Error {
@@ -186,6 +187,12 @@ const PODMAN_STATES: Record<string, ContainerState['Status']> = {
   stopping: 'running',
   stopped: 'exited',
 };
+const EXITED_STATES: readonly ContainerState['Status'][] = [
+  'exited',
+  'stopped',
+  'removing',
+  'dead',
+];
 const UNMOUNT_MS = 5000;
 const UNMOUNT_POLL_MS = 50;
 const MAX_LINE_BYTES = 16 << 20;
@@ -198,13 +205,16 @@ export class DockerClient {
    * short description, each call would walk all open sockets (findings/dockerode-agent-dump.sh).
    */
   readonly #agent = Object.assign(new Agent(), { [inspect.custom]: () => 'Agent' });
+  readonly #clock: Clock;
   #docker: Docker | null = null;
   #isPodman: boolean | null = null;
   #lackedLiveRestoreAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   #isClosed = false;
 
-  constructor(socket: string) {
+  /** The clock paces the checks for an unreported exit. */
+  constructor(socket: string, clock: Clock = systemClock) {
     this.socket = socket;
+    this.#clock = clock;
   }
 
   /** Aborts all requests, including those that are waiting for a container to exit. */
@@ -478,22 +488,45 @@ export class DockerClient {
     );
   }
 
-  /** Resolves when the container exits. Call start() first, or it resolves immediately. */
+  /**
+   * Resolves when the container exits. Call start() first, or it resolves immediately. Rejects with
+   * an ExitUnreportedError if the engine keeps denying the exit.
+   */
   async wait(id: string): Promise<void> {
+    const waiting = new AbortController();
+    await Promise.race([
+      this.#waitForReport(id, waiting.signal),
+      findUnreportedExit(id, () => this.#askAboutExit(id), this.#clock, waiting.signal),
+    ]).finally(() => waiting.abort());
+
+    if (await this.isPodman()) await this.#waitForUnmount(id);
+  }
+
+  async #waitForReport(id: string, signal: AbortSignal): Promise<void> {
     // Read the response as a stream, because Container.wait() does not report a lost connection.
-    const response = await this.#request(
-      async (docker) => text(await openStream(docker, 'POST', `/containers/${id}/wait`)),
-      null,
-    );
-    if (!(await this.isPodman())) {
-      // The status -1 means that Docker has given up the wait, and not that the container has exited.
-      if (/"StatusCode":\d/.test(response)) return;
-      throw new DockerUnavailableError(
-        'the container engine has ended a wait without an exit code',
-      );
+    const response = await this.#request(async (docker) => {
+      const stream = await openStream(docker, 'POST', `/containers/${id}/wait`);
+      return text(addAbortSignal(signal, stream));
+    }, null);
+
+    // The status -1 means that Docker has given up the wait, and not that the container has exited.
+    if ((await this.isPodman()) || /"StatusCode":\d/.test(response)) return;
+    throw new DockerUnavailableError('the container engine has ended a wait without an exit code');
+  }
+
+  /** Returns null if the engine cannot say. Rejects only if the container no longer exists. */
+  async #askAboutExit(id: string): Promise<EngineClaim | null> {
+    try {
+      const { State } = await this.inspect(id);
+      return { hasExited: EXITED_STATES.includes(State.Status), pid: State.Pid ?? 0 };
+    } catch (error) {
+      if (error instanceof DockerApiError && error.status === 404) throw error;
+      return null;
     }
-    // Wait until Podman has unmounted the stopped container. Until then, the container's files seem
-    // to be missing or empty.
+  }
+
+  /** Until Podman has unmounted a stopped container, its files seem to be missing or empty. */
+  async #waitForUnmount(id: string): Promise<void> {
     for (let waitedMs = 0; waitedMs < UNMOUNT_MS; waitedMs += UNMOUNT_POLL_MS) {
       const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
       if (State.Status === 'exited') return;
@@ -632,12 +665,8 @@ export class DockerClient {
     stopSignal: string | undefined,
     { wallMs, exitedAt }: { readonly wallMs: WallTime; readonly exitedAt: WallTime },
   ): Promise<boolean> {
-    if (await this.isPodman()) {
-      // Podman's events are complete only if the request lasts into the future, which would delay
-      // every job (findings/podman-past-events.sh).
-      const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
-      return State.StoppedByUser === true && (await this.events(id, wallMs)).includes('stop');
-    }
+    if (await this.isPodman()) return this.#wasStoppedOnPodman(id, wallMs);
+
     const signal = String(signalNumber(stopSignal || 'SIGTERM'));
     // An engine in a virtual machine, such as Docker Desktop, can be hours behind after a laptop has
     // slept. That engine would not finish its response until its clock had reached the worker's time.
@@ -646,6 +675,18 @@ export class DockerClient {
     return events.some(
       ({ Action, Actor }) => Action === 'kill' && Actor?.Attributes?.signal === signal,
     );
+  }
+
+  async #wasStoppedOnPodman(id: string, wallMs: WallTime): Promise<boolean> {
+    // The state comes first. Podman's events are complete only if the request lasts into the future,
+    // which would delay every job (findings/podman-past-events.sh).
+    const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
+    if (State.StoppedByUser !== true) return false;
+
+    // Somebody has used either `podman stop` or `podman kill`. The event `stop` is often missing
+    // (findings/podman-missing-stop-event.sh), so whatever was not a kill counts as a stop.
+    const events = await this.events(id, wallMs);
+    return events.includes('stop') || !events.includes('kill');
   }
 
   /** `until` is a Unix time in seconds. The engine does not finish its response before that time. */

@@ -6,6 +6,7 @@ import { DockerApiError, type DockerClient } from './client.js';
 import { isSha256 } from './image.js';
 import { PolicyError } from './policy.js';
 import { ImagePullError } from './pull.js';
+import { ExitUnreportedError } from './unreported-exit.js';
 
 export const NETWORK_NOT_FOUND = /network (\S+ )?not found/i;
 
@@ -31,6 +32,8 @@ export async function toErrorOutcome(
     return codedFailure(error.code, error.message, {
       nonRetryable: error.code === 'imageNotFound',
     });
+  if (error instanceof ExitUnreportedError)
+    return codedFailure('exitUnreported', error.message, output.result());
   if (!(error instanceof DockerApiError))
     return failure(`the container could not be run: ${error.message}`);
   const { status, message } = error;

@@ -140,7 +140,7 @@ export class ContainerExecutor implements Executor {
   constructor(options: ContainerExecutorOptions) {
     this.#options = options;
     this.#exits = new ExitWatch(options.clock);
-    this.#docker = new DockerClient(options.socket);
+    this.#docker = new DockerClient(options.socket, options.clock);
     this.networks = new ApplicationNetworks(this.#docker, options.worker, options.logger);
     this.images = new PulledImages(this.#docker, options);
   }

@@ -1,5 +1,11 @@
 import pLimit from 'p-limit';
-import type { BackupManifest, BackupName, BackupRef, StoredBackup } from '../model/backup.js';
+import type {
+  BackupManifest,
+  BackupName,
+  BackupRef,
+  Collapse,
+  StoredBackup,
+} from '../model/backup.js';
 import { QuorateError } from '../protocol/errors.js';
 import { compareNewestFirst, type ObjectKind, parseKey, toKey } from './layout.js';
 import { type ObjectStore, readText } from './object-store.js';
@@ -30,8 +36,12 @@ export async function listObjects(store: ObjectStore, folder: string): Promise<B
 }
 
 /** Lists the backups of one cluster or of all clusters, newest first. Reads no manifest. */
-export async function listBackups(store: ObjectStore, clusterId?: string): Promise<BackupRef[]> {
-  const all = await listObjects(store, clusterId === undefined ? '' : `${clusterId}/`);
+export const listBackups = (store: ObjectStore, clusterId?: string): Promise<BackupRef[]> =>
+  listBackupsIn(store, clusterId === undefined ? '' : `${clusterId}/`);
+
+/** Lists the backups in a folder, newest first. */
+export async function listBackupsIn(store: ObjectStore, folder: string): Promise<BackupRef[]> {
+  const all = await listObjects(store, folder);
   return all
     .filter(({ sizes }) => sizes.json !== undefined)
     .map(({ name, sizes }) => ({ ...name, bytes: sizes.age ?? null }));
@@ -65,15 +75,21 @@ export const readManifest = async (
 ): Promise<BackupManifest | null> =>
   parseManifest(await readText(store, toKey(name, 'json'), MAX_MANIFEST_BYTES));
 
+const isCollapse = ({ backupId, bytes, plainBytes, expiresAt }: Collapse): boolean =>
+  /^[\w-]{1,128}$/.test(backupId) &&
+  [bytes, plainBytes, new Date(expiresAt).getTime()].every(Number.isInteger);
+
 function parseManifest(text: string | null): BackupManifest | null {
   try {
     const manifest = JSON.parse(text ?? '') as BackupManifest;
-    const { format, bytes, sha256, recipient } = manifest;
+    const { format, bytes, sha256, recipient, collapses = [], volumeNames = [] } = manifest;
     const isValid =
       format === 1 &&
       Number.isInteger(bytes) &&
       /^[0-9a-f]{64}$/.test(sha256) &&
-      /^age1[a-z0-9]{58}$/.test(recipient);
+      /^age1[a-z0-9]{58}$/.test(recipient) &&
+      collapses.every(isCollapse) &&
+      volumeNames.every((name) => typeof name === 'string');
     return isValid ? manifest : null;
   } catch {
     return null;

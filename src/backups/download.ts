@@ -18,16 +18,24 @@ export async function* readEncrypted(
 
 const MAX_HEADER_BYTES = 16 << 10;
 
-/** Reads the age header of a backup, which ends with the line of its MAC. Throws backupDamaged. */
+/** Reads the age header of a backup. Throws backupDamaged. */
 export async function readHeader(store: ObjectStore, backup: StoredBackup): Promise<Buffer> {
+  const header = await findAgeHeader(readEncrypted(store, backup));
+  if (header === null) throw backupDamaged(backup, 'it does not begin with an age header');
+  return header;
+}
+
+/** Returns the age header at the start of these bytes, up to the line of its MAC, or else null. */
+export async function findAgeHeader(bytes: AsyncIterable<Uint8Array>): Promise<Buffer | null> {
   let start = '';
-  for await (const chunk of readEncrypted(store, backup)) {
+  for await (const chunk of bytes) {
     start += Buffer.from(chunk).toString('latin1');
-    const [header] = /^.*?\n--- \S+\n/s.exec(start.slice(0, MAX_HEADER_BYTES)) ?? [];
+    const [header] =
+      /^age-encryption\.org\/.*?\n--- \S+\n/s.exec(start.slice(0, MAX_HEADER_BYTES)) ?? [];
     if (header !== undefined) return Buffer.from(header, 'latin1');
     if (start.length > MAX_HEADER_BYTES) break;
   }
-  throw backupDamaged(backup, 'it does not begin with an age header');
+  return null;
 }
 
 /** Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest. */

@@ -1,4 +1,4 @@
-import type { BackupName, Retention } from '../model/backup.js';
+import type { BackupManifest, BackupName, Retention } from '../model/backup.js';
 import { deleteBackup, listObjects } from './catalog.js';
 import { toFolder, toKey } from './layout.js';
 import type { ObjectStore } from './object-store.js';
@@ -30,11 +30,12 @@ export function selectKept(backups: readonly BackupName[], keep: Retention): Set
 /**
  * Call this after the backup `latest` has succeeded. Deletes the expired backups of the same source,
  * and what earlier uploads have left unfinished. Touches nothing that is newer than `latest`,
- * because another upload may be in progress. Returns the number of backups that were deleted.
+ * because another upload may be in progress, and keeps the backups that the `collapses` of `latest`
+ * protect. Returns the number of backups that were deleted.
  */
 export async function prune(
   store: ObjectStore,
-  latest: BackupName,
+  latest: BackupName & Pick<BackupManifest, 'collapses'>,
   keep: Retention,
 ): Promise<number> {
   const all = await listObjects(store, toFolder(latest.source));
@@ -43,9 +44,13 @@ export async function prune(
   );
   // If the listing lacks the new backup, the older backups may be all that the store has.
   if (start < 0) return 0;
+
   const earlier = all.slice(start);
   const complete = earlier.filter(({ sizes }) => sizes.json && sizes.age).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
+  for (const { backupId } of latest.collapses ?? [])
+    if (complete.some(({ id }) => id === backupId)) kept.add(backupId);
+
   try {
     // The oldest backup goes first, because some buckets only refuse to delete young objects.
     for (const { name, sizes } of earlier.toReversed())

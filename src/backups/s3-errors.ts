@@ -35,13 +35,21 @@ export function explainStoreError(
     .split('\n', 1)
     .join('')
     .slice(0, MAX_QUOTED_CHARS);
+
+  const misconfigured = (text: string) => new QuorateError('storeMisconfigured', text);
+  const denied = (text: string) => new QuorateError('storeAccessDenied', text);
+
+  // OpenSSL says this when it reads a response of plain HTTP as a TLS record.
+  if (response === undefined && /wrong version number|packet length too long/.test(message))
+    return misconfigured(
+      `${store} does not answer with TLS. If the store serves plain HTTP, begin its endpoint with http:// instead of https://`,
+    );
   if (response === undefined || response.statusCode >= 500 || response.statusCode === 429)
     return new QuorateError(
       'storeUnreachable',
       `the request to ${store} failed (${message}). Check the endpoint, the network and the state of the store`,
     );
-  const misconfigured = (text: string) => new QuorateError('storeMisconfigured', text);
-  const denied = (text: string) => new QuorateError('storeAccessDenied', text);
+
   const skewMs = nowMs - Date.parse(response.headers['date'] ?? '');
   if (
     name === 'RequestTimeTooSkewed' ||
@@ -68,6 +76,12 @@ export function explainStoreError(
     return denied(
       `${store} has rejected the secret of the access key. Check AWS_SECRET_ACCESS_KEY`,
     );
+  // Garage reports a full quota as AccessDenied.
+  if (/\bquota (is reached|exceeded)/i.test(message))
+    return misconfigured(
+      `the quota of ${store} is used up (${message}). Raise the quota, or free some space with quorate backup delete`,
+    );
+
   const request = action === 'abort' ? 'list and abort multipart uploads' : `${action} objects`;
   if (response.statusCode === 403 || response.statusCode === 401)
     return denied(

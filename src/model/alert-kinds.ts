@@ -58,6 +58,7 @@ export const ALERT_KINDS = {
   channelFailing: { since: 5, level: 'bad', subject: 'channel', isSent: true, next: 'notify test SUBJECT' },
   volumeBackupFailing: { since: 5, level: 'warn', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
   volumeBackupOverdue: { since: 5, level: 'bad', subject: 'volume', isSent: true, next: 'volumes SUBJECT' },
+  volumeBackupShrunk: { since: 6, level: 'warn', subject: 'volume', isSent: true, next: 'volumes backups SUBJECT' },
   diskLow: { since: 5, level: 'warn', subject: 'manager', isSent: true, next: 'managers' },
   snapshotTooLarge: { since: 5, level: 'bad', subject: 'manager', isSent: true, next: 'managers' },
   disksFull: { since: 5, level: 'bad', subject: null, isSent: true, next: 'managers' },

@@ -72,6 +72,15 @@ export interface CommandFingerprints {
   readonly restore: string;
 }
 
+/** Describes a backup whose successor had less than a tenth of its size (backups/collapses.ts). */
+export interface Collapse {
+  readonly backupId: string;
+  readonly bytes: number;
+  readonly plainBytes: number;
+  /** Retention does not delete the backup before this time. */
+  readonly expiresAt: WallTime;
+}
+
 /** The small object that is written after the data. A backup exists only if it has a manifest. */
 export interface BackupManifest extends BackupName {
   readonly format: 1;
@@ -81,6 +90,10 @@ export interface BackupManifest extends BackupName {
   readonly plainBytes?: number;
   /** Only for a dump, and only since 0.9.0: the commands that the volume declared at that time. */
   readonly fingerprints?: CommandFingerprints;
+  /** Only for a volume: the earlier backups that are protected from retention, oldest first. */
+  readonly collapses?: readonly Collapse[];
+  /** Only for the state, and only since 0.9.0: the volumes whose files declare backups. */
+  readonly volumeNames?: readonly string[];
   /** The size and the SHA-256 (in hex) of the encrypted data. */
   readonly bytes: number;
   readonly sha256: string;

@@ -209,7 +209,13 @@ type CommandBody =
     }
   | ApplyManifest
   | { readonly type: 'scaleService'; readonly id: string; readonly replicas: number }
-  | { readonly type: 'restartService'; readonly id: string; readonly requestId: string }
+  | {
+      readonly type: 'restartService';
+      readonly id: string;
+      readonly requestId: string;
+      /** Run the service's `beforeRollout` first. */
+      readonly migrate?: true;
+    }
   | {
       readonly type: 'rollbackService';
       readonly id: string;

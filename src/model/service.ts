@@ -379,6 +379,12 @@ export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
   readonly output: string;
 }
 
+/** When a `beforeRollout` task has succeeded. */
+export interface Migration {
+  readonly finishedAt: ClusterTime;
+  readonly revision: Revision;
+}
+
 export interface Service extends ServiceSettings {
   /** The version that instances should have. */
   readonly version: number;
@@ -408,6 +414,8 @@ export interface Service extends ServiceSettings {
   readonly rollout: Rollout;
   /** The latest `beforeRollout` task. The next is submitted only after it has finished. */
   readonly beforeRolloutTaskId?: TaskId;
+  /** Missing if no migration has succeeded since the upgrade to cluster version 6. */
+  readonly lastMigration?: Migration;
   /** At most one for each node. They are dropped when the rollout or the drain is over. */
   readonly preflights?: readonly Preflight[];
   /** The most recent failures of instances, oldest first. */

@@ -58,12 +58,16 @@ export const RULES = {
   agentsOwnTheirNodes: { since: 4 },
   /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
   applicationSecrets: { since: 3 },
+  /** A backup can have `idleTimeout` and `mayShrink`, and the last backup records a collapse. */
+  backupSafeguards: { since: 6 },
   /** The commands for the store of backups exist, and a copy remembers its latest origin. */
   backupStore: { since: 5 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
   batchCountsPacks: { since: 3 },
   /** A cancel can apply only if its task has not started, which marks a prefetched task. */
   cancelUnlessStarted: { since: 5 },
+  /** A changed dump command replaces a running backup, and makes a new backup due. */
+  changedDumpRunsAtOnce: { since: 6 },
   /** A failed attempt stores the details of its error. */
   errorDetails: { since: 2 },
   /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */
@@ -104,6 +108,8 @@ export const RULES = {
   rejoinAfterRestore: { since: 3 },
   /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
   restoreHoldsWaits: { since: 6 },
+  /** A service records its last migration, and a restart can run the migration again. */
+  repeatedMigrations: { since: 6 },
   /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
   rootPrefixIsNoPrefix: { since: 5 },
   /** A service stores since when it has had each part of its route (queries/routes.ts). */

@@ -1,10 +1,11 @@
 /* Backups and restores of volumes. cluster/commands/volume-backups.ts describes how they work. */
-import type { Retention, StoredBackup } from './backup.js';
+import type { Collapse, Retention, StoredBackup } from './backup.js';
 import type { NodeId, TaskId } from './ids.js';
 import type { Task } from './model.js';
 import type { ClusterTime, WallTime } from './time.js';
 
 export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
+export const DEFAULT_DUMP_IDLE_TIMEOUT_MS = 3_600_000;
 
 /** The `content` of a manifest: a tar archive or the output of a dump command, compressed by gzip. */
 export const VOLUME_CONTENTS = ['tar.gz', 'dump.gz'] as const;
@@ -36,6 +37,10 @@ export interface BackupPolicy {
   readonly isLive: boolean;
   /** Null if the volume is saved as an archive of its files. */
   readonly commands: DumpCommands | null;
+  /** For how long a dump may write nothing. Missing unless the file sets it. */
+  readonly idleTimeoutMs?: number;
+  /** Set if the volume is emptied on purpose, so that a much smaller backup is no reason to warn. */
+  readonly mayShrink?: true;
 }
 
 /** False means that the file says `backup: false`, and null that the file says nothing. */
@@ -50,6 +55,10 @@ export interface LastBackup {
   readonly store: string;
   /** Set if the backup needs a recovery key that has been replaced. Another backup is then due at once. */
   readonly needsOldKey?: true;
+  /** Set if the dump command has changed since this backup. Another backup is then due at once. */
+  readonly hasOldCommand?: true;
+  /** Set if this backup has less than a tenth of the size of a backup that is still protected. */
+  readonly collapse?: Collapse;
 }
 
 /** The backup from which a volume is restored. */

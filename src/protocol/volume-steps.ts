@@ -27,9 +27,11 @@ export interface Loader {
 }
 
 export interface StepResults {
-  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands'> & {
+  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands' | 'idleTimeoutMs'> & {
     readonly backupId: string;
     readonly recipient: string;
+    /** The state of the service that makes the dump. A leader of 0.8.0 does not send this. */
+    readonly rollout?: { readonly version: number; readonly isUnderWay: boolean };
   };
   /** The URL accepts only this part of this upload. The first call begins the upload. */
   signPart: { readonly uploadId: string; readonly url: string };

@@ -1,3 +1,4 @@
+import { formatBytes } from '../model/bytes.js';
 import { formatDuration } from '../model/durations.js';
 import type { WallTime } from '../model/time.js';
 import type { RestorePlan } from './schemas/volume-backups.js';
@@ -23,15 +24,31 @@ export function formatBackupStatus(backup: VolumeView['backup'], nowMs: WallTime
   return `${last === null ? 'none' : formatAge(last.createdAt, nowMs)}${REMARKS[state]}`;
 }
 
+type PlannedSizes = Pick<RestorePlan['volumes'][number], 'size' | 'predecessor'>;
+
+const formatSize = ({ bytes, plainBytes }: NonNullable<PlannedSizes['size']>): string =>
+  `${formatBytes(plainBytes)} (${formatBytes(bytes)} in the store)`;
+
+/** An indented line that compares a backup with its predecessor, or no line if the plan has no size. */
+export function describeSizes({ size, predecessor }: PlannedSizes): string[] {
+  if (size === undefined) return [];
+  const comparison =
+    predecessor === undefined
+      ? 'There is no earlier backup to compare it with'
+      : `The backup before it, ${predecessor.id}, holds ${formatSize(predecessor.size)}`;
+  return [`  This backup holds ${formatSize(size)}. ${comparison}.`];
+}
+
 /** What a user must know before a restore, as whole sentences. */
 export function describeRestorePlan(
   { nodeId, volumes, services, warnings }: RestorePlan,
   nowMs: WallTime,
 ): string[] {
-  const lines = volumes.flatMap(({ name, backup, replaces }) => [
+  const lines = volumes.flatMap(({ name, backup, replaces, ...sizes }) => [
     backup === null
       ? `Volume ${name} says backup: false, so it will be created EMPTY on node ${nodeId}.`
       : `Volume ${name} will be restored on node ${nodeId} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`,
+    ...describeSizes(sizes),
     ...(replaces === null
       ? []
       : [

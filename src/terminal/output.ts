@@ -142,13 +142,7 @@ export function formatMemory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;
 }
 
-/** `512 B`, `48 KiB`, `1.5 GiB` */
-export function formatBytes(bytes: number): string {
-  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
-  const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  const value = bytes / 1024 ** power;
-  return `${power > 0 && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
-}
+export { formatBytes } from '../model/bytes.js';
 
 export const formatTime = (wallMs: WallTime): string =>
   new Date(wallMs).toISOString().replace('T', ' ');

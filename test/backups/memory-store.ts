@@ -1,6 +1,11 @@
 import type { ObjectStore } from '../../src/backups/object-store.js';
 
-/** A bucket for tests in virtual time, which cannot reach a real store. It takes no multipart uploads. */
+const AGE_HEADER = 'age-encryption.org/v1\n--- mac\n';
+
+/**
+ * A bucket for tests in virtual time, which cannot reach a real store. It takes no parts, so the
+ * completion of an upload creates an object that has only the right size and the look of an age file.
+ */
 export function createMemoryStore(objects: Map<string, Uint8Array>): ObjectStore {
   const unsupported = () => Promise.reject(new Error('this store takes no multipart uploads'));
   return {
@@ -20,7 +25,8 @@ export function createMemoryStore(objects: Map<string, Uint8Array>): ObjectStore
     delete: async (key) => void objects.delete(key),
     createUpload: unsupported,
     uploadPart: unsupported,
-    completeUpload: unsupported,
+    completeUpload: async (key, _uploadId, _etags, bytes) =>
+      void objects.set(key, Buffer.alloc(bytes, AGE_HEADER)),
     abortUploads: unsupported,
     signPart: unsupported,
     signDownload: unsupported,

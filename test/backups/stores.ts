@@ -40,6 +40,8 @@ export interface TestStore {
   readonly env: Readonly<Record<string, string>>;
   /** A client that shares no code with the product, for looking at the bucket and for damaging it. */
   readonly s3: S3Client;
+  /** Runs a command of Garage's own command line. Only for that kind of store. */
+  garage(...args: string[]): Promise<unknown>;
   /** The keys in the bucket, sorted. */
   listKeys(prefix?: string): Promise<string[]>;
   /** The number of unfinished multipart uploads to this key. */
@@ -89,10 +91,10 @@ export async function startStore(
       START_MS,
       server.said,
     );
+  const garage = (...args: string[]) =>
+    promisify(execFile)('garage', ['-c', join(directory, 'garage.toml'), ...args]);
   if (kind === 'minio') await succeeds(() => s3.send(new CreateBucketCommand({ Bucket: BUCKET })));
   else {
-    const garage = (...args: string[]) =>
-      promisify(execFile)('garage', ['-c', join(directory, 'garage.toml'), ...args]);
     await succeeds(() => garage('status'));
     const [node = ''] = (await garage('node', 'id', '-q')).stdout.split('@');
     await garage('layout', 'assign', '-z', 'here', '-c', '10G', node);
@@ -110,6 +112,7 @@ export async function startStore(
       AWS_REGION: REGION,
     },
     s3,
+    garage,
     async listKeys(prefix = '') {
       const keys: string[] = [];
       for await (const page of paginateListObjectsV2(

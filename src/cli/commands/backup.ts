@@ -6,10 +6,17 @@ import { createRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { nearest } from '../../protocol/nearest.js';
 import { UsageError } from '../../terminal/exit.js';
-import { formatTime, pluralize, print, printResult, printStderr } from '../../terminal/output.js';
+import {
+  formatBytes,
+  formatTime,
+  pluralize,
+  print,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { createTokenFile } from '../../terminal/token-file.js';
-import { downloadBackup, formatSize, requireNewFile, withProgress } from '../lib/backup-files.js';
+import { downloadBackup, requireNewFile, withProgress } from '../lib/backup-files.js';
 import { type ClusterFlags, createClusterCommand, jsonOption, withClient } from '../lib/command.js';
 import { rethrowReadError } from '../lib/file-error.js';
 import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../lib/recovery-key.js';
@@ -50,7 +57,7 @@ export const command = (): Command =>
           : backUpDirectory(flags.dataDir, file, onBytes),
       );
       const { header } = await openBackup(file);
-      const summary = `${formatSize(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
+      const summary = `${formatBytes(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
       printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
       if (header.tls && header.cas === null) printStderr(NO_KEY);
       if (header.secrets === null) printStderr(NO_SECRETS);
@@ -104,10 +111,12 @@ const inspect = (): Command =>
   new Command('inspect')
     .description('Check a backup, and show what it contains.')
     .argument('<file>')
+    .addOption(recoveryKeysOption('the file with the recovery key, if the backup is encrypted'))
     .addOption(jsonOption())
-    .action(async (file: string, _flags: unknown, self: Command) => {
+    .action(async (file: string, flags: { recoveryKeyFile?: string[] }, self: Command) => {
+      const keys = readRecoveryKeys(flags.recoveryKeyFile);
       const { header, bytes } = await withProgress('checking', (onBytes) =>
-        openBackup(file, onBytes),
+        openBackup(file, onBytes, keys),
       ).catch(rethrowReadError(file));
       printResult(self.optsWithGlobals(), toJson(file, bytes, header), formatBackup(header, bytes));
     });
@@ -188,7 +197,7 @@ const formatTaskCounts = (header: BackupHeader): string =>
 export const formatBackup = (header: BackupHeader, bytes: number): string =>
   [
     `Cluster ${header.clusterId}, timeline ${header.timeline}, as of revision ${header.meta.index}.`,
-    `Made ${formatTime(header.createdAt)} by manager ${header.createdBy} (Quorate ${header.version}); ${formatSize(bytes)}, complete.`,
+    `Made ${formatTime(header.createdAt)} by manager ${header.createdBy} (Quorate ${header.version}); ${formatBytes(bytes)}, complete.`,
     `It holds ${formatTaskCounts(header)}.`,
     ...(header.secrets === null
       ? ['It lacks the values of secrets: the cluster had no recovery key.']

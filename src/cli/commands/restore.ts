@@ -105,7 +105,7 @@ async function restoreFile(
   keys: readonly string[],
   { dataDir, name, takeOver, withSecrets, replace, out, yes, json }: Flags,
 ): Promise<void> {
-  const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
+  const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes, keys)).catch(
     rethrowReadError(file),
   );
   const { header, bytes } = backup;

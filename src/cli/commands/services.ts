@@ -90,10 +90,16 @@ export const command = (): Command =>
         }),
     )
     .addCommand(
-      createChange('restart', 'Replace all instances, as an update does.').action(
-        (name: string, flags: ChangeFlags) =>
-          change(name, flags, (client, id) => client.services.restart(id)),
-      ),
+      createChange('restart', 'Replace all instances, as an update does.')
+        .option(
+          '--migrate',
+          "first run the service's beforeRollout again, for example after you have restored its database",
+        )
+        .action((name: string, flags: ChangeFlags & { migrate?: boolean }) =>
+          change(name, flags, (client, id) =>
+            client.services.restart(id, { migrate: flags.migrate === true }),
+          ),
+        ),
     )
     .addCommand(
       createChange('rollback', 'Roll out an earlier version.')

@@ -7,9 +7,16 @@ import { ChecksumVerifier } from '../../manager/backup/checksum.js';
 import { PART_SUFFIX } from '../../manager/backup/file.js';
 import type { BackupRef, StoredBackup } from '../../model/backup.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
-import { formatTime, pluralize, printList, printResult } from '../../terminal/output.js';
+import {
+  formatBytes,
+  formatTime,
+  pluralize,
+  printList,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
-import { formatSize, requireNewFile, withProgress } from '../lib/backup-files.js';
+import { requireNewFile, withProgress } from '../lib/backup-files.js';
 import {
   addChoiceOptions,
   type Catalog,
@@ -67,7 +74,7 @@ export const verifyCommand = (): Command =>
   addChoiceOptions(
     createSourceCommand(
       'verify',
-      'Download the newest backups, and decrypt and check them. Nothing is written to the disk.',
+      'Download the newest backups, and decrypt and check them. The command also fails if a volume that declares backups has none. Nothing is written to the disk.',
     ),
   )
     .addOption(recoveryKeysOption('the file with the recovery key').makeOptionMandatory())
@@ -82,6 +89,7 @@ export const verifyCommand = (): Command =>
           });
           printResult(flags, backup, `${formatSummary(backup)} is complete, and the key opens it`);
         });
+        if (flags.backup === undefined) await requireVolumeBackups(catalog, flags);
       });
     });
 
@@ -151,6 +159,20 @@ function listNewest({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags): 
   return Array.from(volumes, (volume) => chooseAndWarn(own, { volume }).id);
 }
 
+/** Fails, as a damaged backup does, if the store has no backup of a volume whose file declares backups. */
+async function requireVolumeBackups(catalog: Catalog, { cluster }: ChoiceFlags): Promise<void> {
+  const state = chooseBackup(catalog.refs, { clusterId: cluster ?? catalog.ownClusterId });
+  const own = catalog.refs.filter(({ source }) => source.clusterId === state.source.clusterId);
+  const saved = new Set(own.map(({ source }) => source.volume?.name));
+
+  const missing = (await catalog.listDeclaredVolumes(state)).filter((name) => !saved.has(name));
+  if (missing.length === 0) return;
+  printStderr(
+    `error: the store has no backup of these volumes, although their files declare backups: ${sanitize(missing.join(', '))}. To make a backup now, or to see why that fails, run quorate volumes backup NAME`,
+  );
+  throw new ExitError(EXIT.failed);
+}
+
 /** Yields the decrypted data. A backup of the state has a checksum of its own, which is checked too. */
 async function* readChecked(
   catalog: Catalog,
@@ -183,14 +205,14 @@ const formatSource = ({ source }: BackupRef): string =>
   source.volume === null ? 'state' : `volume ${sanitize(source.volume.name)}`;
 
 const formatSummary = (backup: BackupRef): string =>
-  `${backup.id} (${formatSource(backup)}, ${formatSize(backup.bytes ?? 0)}, made ${formatTime(backup.createdAt)})`;
+  `${backup.id} (${formatSource(backup)}, ${formatBytes(backup.bytes ?? 0)}, made ${formatTime(backup.createdAt)})`;
 
 export const formatBackups = (backups: readonly StoredBackup[]): string =>
   formatItems(backups, [
     column('ID', ({ id }) => id),
     column('MADE', ({ createdAt }) => formatAge(createdAt)),
     column('OF', formatSource),
-    numberColumn('SIZE', ({ bytes }) => (bytes === null ? '-' : formatSize(bytes))),
+    numberColumn('SIZE', ({ bytes }) => (bytes === null ? '-' : formatBytes(bytes))),
     column('KEY', ({ recipient }) => recipient?.slice(0, KEY_CHARS) ?? '-'),
     column('CLUSTER', ({ source }) => sanitize(source.clusterId)),
     column('TIMELINE', ({ source }) => source.timeline),

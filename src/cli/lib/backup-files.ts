@@ -64,5 +64,3 @@ export async function withProgress<T>(
 }
 
 const MIB = 1 << 20;
-export const formatSize = (bytes: number): string =>
-  bytes < MIB ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MIB).toFixed(1)} MiB`;

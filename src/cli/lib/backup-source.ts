@@ -11,6 +11,7 @@ import {
   describeBackups,
   describeLaterBackup,
   listBackups,
+  readManifest,
 } from '../../backups/catalog.js';
 import { readCredentials } from '../../backups/credentials.js';
 import { readBackup, readEncrypted } from '../../backups/download.js';
@@ -93,6 +94,8 @@ export interface Catalog {
   /** The cluster that the command talks to, unless it is a copy that only reads this store. */
   readonly ownClusterId: string | undefined;
   describe(refs: readonly BackupRef[]): Promise<StoredBackup[]>;
+  /** The volumes that should have backups, in the cluster that has made this backup of its state. */
+  listDeclaredVolumes(state: BackupRef): Promise<readonly string[]>;
   readEncrypted(backup: StoredBackup): AsyncIterable<Uint8Array>;
   delete(backup: BackupRef): Promise<void>;
 }
@@ -107,6 +110,7 @@ export function withCatalog(
         refs: await listBackups(store),
         ownClusterId: undefined,
         describe: (refs) => describeBackups(store, refs),
+        listDeclaredVolumes: async (state) => (await readManifest(store, state))?.volumeNames ?? [],
         readEncrypted: (backup) => readEncrypted(store, backup),
         delete: (backup) => deleteBackup(store, backup),
       }),
@@ -122,6 +126,13 @@ export function withCatalog(
       refs: all,
       ownClusterId: backupStore?.isReadOnly === true ? undefined : clusterId,
       describe: async (refs) => all.filter((backup) => refs.includes(backup)),
+      async listDeclaredVolumes({ source }) {
+        if (source.clusterId !== clusterId) return [];
+        const volumes = await client.volumes.list();
+        return volumes
+          .filter(({ backup }) => backup && backup.state !== 'off')
+          .map(({ name }) => name);
+      },
       async *readEncrypted({ id }) {
         yield* await downloadBackup(flags, { id });
       },

@@ -7,6 +7,7 @@ import type {
 } from '../../protocol/schemas/services.js';
 import { randomString } from '../../shared/random.js';
 import { type Caller, checkFinite } from '../caller.js';
+import { checkOptions } from '../check-options.js';
 import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
 import type { List } from '../list.js';
 import { type RolloutOptions, waitForRollout } from '../services.js';
@@ -61,12 +62,16 @@ export class ServicesApi {
   }
 
   /**
-   * Begins to replace all instances by a rollout of the same definition. Needs the role execute.
+   * Begins to replace all instances by a rollout of the same definition. With `migrate`, the
+   * service's `beforeRollout` runs again first, for example after you have restored its database.
+   * Needs the role execute.
    *
    * @throws QuorateError serviceNotFound, serviceConflict.
    */
-  restart(id: string): Promise<ServiceView> {
-    const body = { requestId: randomString(this.#caller.context.random, 16) };
+  async restart(id: string, options: { readonly migrate?: boolean } = {}): Promise<ServiceView> {
+    checkOptions('services.restart', options, { migrate: true });
+    const requestId = randomString(this.#caller.context.random, 16);
+    const body = { requestId, ...(options.migrate && { migrate: true }) };
     return this.#caller.request('restartService', { params: { id }, body });
   }
 

@@ -45,7 +45,18 @@ export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBac
   const record = [...state.volumes.backups.values()].find(({ last }) => last?.id === id);
   if (record !== undefined)
     state.volumes.putBackups({ ...record, last: null, sinceAt: state.nowMs });
+  forgetCollapse(context, id);
+
   const store = state.access.backupStore;
   if (store?.last?.id !== id) return { code: 'ok', revision: index };
   return putStore(context, { ...store, last: null, sinceAt: state.nowMs });
+}
+
+/** Deleting the backup from before a collapse says that its data is not needed, so the warning ends. */
+function forgetCollapse({ state: { volumes } }: ApplyContext, backupId: string): void {
+  for (const record of [...volumes.backups.values()]) {
+    if (record.last?.collapse?.backupId !== backupId) continue;
+    const { collapse: _, ...last } = record.last;
+    volumes.putBackups({ ...record, last });
+  }
 }

@@ -12,6 +12,7 @@ import {
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 import { failRollout, releaseVersion, withVersion } from './rollouts.js';
@@ -170,7 +171,13 @@ export function onBeforeRolloutFinished(
   { id, options, status }: Task,
 ): void {
   const { services, nowMs } = context.state;
-  const service = services.byId.get(options.serviceId as string) as Service;
+  let service = services.byId.get(options.serviceId as string) as Service;
+
+  if (status.state === 'succeeded' && hasRule(context.state, 'repeatedMigrations')) {
+    service = { ...service, lastMigration: { finishedAt: nowMs, revision: context.index } };
+    services.put(service);
+  }
+
   if (service.isRemoving || getVersion(service).hold?.taskId !== id) return;
   if (status.state === 'succeeded') releaseVersion(context, service);
   else

@@ -416,10 +416,14 @@ export function changeService(
   const service = { ...existing, requestIds };
   if (command.type === 'restartService') {
     if (current.hold) return neverStarted(id, current);
+    if (command.migrate && template.beforeRollout === undefined)
+      return conflict(id, 'it has no beforeRollout, so there is no migration to run');
     const unset = checkSecrets(state, listSecretIds(template.task));
     if (unset !== null) return unset;
+
+    const gate = command.migrate && { hold: { previous: current.number, taskId: null } };
     const renewed = { imageDigest: getKeptDigest(current), ...pinSecrets(state, template) };
-    putService(context, addVersion(context, service, { ...current, ...renewed }));
+    putService(context, addVersion(context, service, { ...current, ...renewed, ...gate }));
     return ok;
   }
   const target = service.versions.find(({ number }) => number === command.version);

@@ -296,6 +296,12 @@ export function requestStop(
   sendStop(context, task, getStopCause(task) as StopCause);
 }
 
+/** Ends the current attempt without waiting for its worker. The attempt does not count. */
+export function supersedeAttempt(context: ApplyContext, task: TaskEntry, reason: string): void {
+  sendStop(context, task, 'superseded');
+  abandonAttempt(context, task, 'released', reason);
+}
+
 function sendStop(
   { events }: ApplyContext,
   task: TaskEntry,

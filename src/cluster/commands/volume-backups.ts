@@ -31,27 +31,31 @@
  *
  * Reasons: docs/decisions/volume-backups.md.
  */
+
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
 import type { StoredOptions } from '../../model/model.js';
 import { createSpec, withOptions } from '../../model/spec.js';
+import { hasRule } from '../../model/versions.js';
 import { MAX_VOLUMES } from '../../model/volume.js';
 import {
   createVolumeBackups,
+  type DeclaredPolicy,
   toRestoredId,
   type VolumeBackups,
 } from '../../model/volume-backup.js';
 import { getVolumeClaims } from '../queries/applications.js';
+import { isSame } from '../queries/services.js';
 import { listAttemptsOn, listTaskRecords } from '../queries/volume-backups.js';
 import { findVolumeProblem } from '../queries/volumes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { putVolume } from './declared-volumes.js';
 import { updateNode } from './node-changes.js';
 import { findFreeId } from './services.js';
-import { addTask, cancel, requestStop } from './tasks.js';
+import { addTask, cancel, requestStop, supersedeAttempt } from './tasks.js';
 import { checkNoRestore, conflict, discard } from './volumes.js';
 
-/** A dump that hangs must not keep all later backups from running. */
+/** A dump that writes without end must not keep all later backups from running. */
 const BACKUP_TIMEOUT_MS = 12 * 3_600_000;
 const STOP_REASON = 'its volume is being restored';
 
@@ -60,23 +64,51 @@ const getRecord = ({ volumes, nowMs }: ClusterState, name: string): VolumeBackup
 
 /** Stores the `backup` of the volumes in a file, after the file's services and schedules. */
 export function storePolicies(
-  { state }: ApplyContext,
+  context: ApplyContext,
   { backups }: CommandOf<'applyManifest'>,
 ): void {
   if (backups === undefined) return;
+  const { state } = context;
   const { volumes } = state;
+
   for (const { name, policy } of backups) {
     const record = getRecord(state, name);
     const sinceAt = record.policy ? record.sinceAt : state.nowMs;
     // New commands may be the repair of a failure, so they are tried at once.
     volumes.putBackups({ ...record, policy, sinceAt, failure: null });
     state.recorder.record('volume', name, null, null, name);
+
+    const hasNewDump = !!policy && !isSame(getDump(policy), getDump(record.policy));
+    if (hasNewDump && hasRule(state, 'changedDumpRunsAtOnce')) replaceBackup(context, name);
   }
+
   // Forget the names that were declared once, but never became volumes.
   const claims = getVolumeClaims(state);
   for (const { name, taskId } of [...volumes.backups.values()])
     if (taskId === null && !claims.has(name) && !volumes.byName.has(name))
       volumes.removeBackups(name);
+}
+
+/** The command that makes a volume's dump and the service in which it runs, or null without a dump. */
+function getDump(policy: DeclaredPolicy) {
+  const { commands } = policy || {};
+  return commands ? { service: commands.service, dump: commands.dump } : null;
+}
+
+/**
+ * The old dump command may hang, or may save the wrong data, so a backup with the new command is due
+ * at once. A running task gets a new attempt, so that whoever waits for that task gets a backup.
+ */
+function replaceBackup(context: ApplyContext, name: string): void {
+  const { state } = context;
+  const record = getRecord(state, name);
+  const { last, taskId, restore } = record;
+  if (last !== null)
+    state.volumes.putBackups({ ...record, last: { ...last, hasOldCommand: true } });
+
+  const task = taskId === null ? undefined : state.tasks.get(taskId);
+  const isBackingUp = restore === null && task !== undefined && task.status.state !== 'pending';
+  if (isBackingUp) supersedeAttempt(context, task, 'the dump command has changed');
 }
 
 /** The task asks for no resources, so it can run on a full node. Its queue is the volume's name. */

@@ -6,10 +6,13 @@ import { volumesOf } from '../../model/volume.js';
 import type { LastBackup, VolumeBackups } from '../../model/volume-backup.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { getVolumeClaims, listServiceVolumes, listTaskVolumes } from './applications.js';
+import { observeAll } from './services.js';
 import { mounts } from './volumes.js';
 
 /** After a backup has failed, the next task is submitted this much later at most. */
 const RETRY_MS = 300_000;
+/** Each backup keeps about one core busy, so a node makes only this many by itself at a time. */
+export const MAX_BACKUPS_PER_NODE = 2;
 
 /** The records of the volumes that a task backs up or restores, sorted by name. */
 export const listTaskRecords = ({ volumes }: ClusterState, taskId: TaskId): VolumeBackups[] =>
@@ -98,6 +101,21 @@ export function listBackedUp(state: ClusterState): VolumeBackups[] {
   );
 }
 
+/** The names of the existing volumes whose files declare backups. */
+export const listDeclaredVolumes = ({ volumes }: ClusterState): string[] =>
+  [...volumes.backups.values()]
+    .filter(({ name, policy }) => policy && volumes.byName.has(name))
+    .map(({ name }) => name);
+
+/** The volumes that this node is backing up or restoring. */
+export const listBusyVolumes = ({ tasks, volumes }: ClusterState, nodeId: NodeId): string[] =>
+  [...volumes.backups.values()]
+    .filter(({ taskId }) => taskId !== null && tasks.get(taskId)?.status.nodeId === nodeId)
+    .map(({ name }) => name);
+
+export const hasHealthyInstance = (state: ClusterState, serviceId: string): boolean =>
+  observeAll(state, serviceId).some((each) => each.state === 'healthy');
+
 /** When the next backup of a volume from `listBackedUp` is due. */
 export function getBackupDueAt(state: ClusterState, record: VolumeBackups): ClusterTime {
   const { name, policy, failure, sinceAt } = record;
@@ -105,7 +123,8 @@ export function getBackupDueAt(state: ClusterState, record: VolumeBackups): Clus
   if (failure !== null) return failure.at + Math.min(everyMs, RETRY_MS);
   const last = findLastBackup(state, record);
   const isOfThisData = last?.volumeId === state.volumes.byName.get(name)?.id;
-  return isOfThisData && !last?.needsOldKey ? sinceAt + everyMs : 0;
+  const isOutdated = last?.needsOldKey || last?.hasOldCommand;
+  return isOfThisData && !isOutdated ? sinceAt + everyMs : 0;
 }
 
 /** Whether the last backup of a volume from `listBackedUp` is much older than it should be. */

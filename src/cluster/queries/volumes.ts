@@ -15,6 +15,7 @@ import {
   type VolumeUse,
   volumesOf,
 } from '../../model/volume.js';
+import { type VolumeBackups } from '../../model/volume-backup.js';
 import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
 import { canEverFit } from '../state/fit.js';
@@ -149,6 +150,15 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
   return [...users].sort();
 }
 
+/** One item for a list of remedies, or nothing if the volume declares no backups. */
+function adviseRestore(record: VolumeBackups | undefined, restoreArguments: string): string {
+  if (!record?.policy) return '';
+  // A restored cluster does not know of the backups that were made after its own backup.
+  if (record.last === null)
+    return `look for a backup, although the cluster knows of none (quorate volumes backups ${record.name}), `;
+  return `restore its last backup (quorate volumes restore ${restoreArguments}), `;
+}
+
 /** Why nothing can start on the volume, and what to do; or null. */
 export function findVolumeProblem(state: ClusterState, volume: Volume) {
   const { name, nodeId, state: phase } = volume;
@@ -163,11 +173,11 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
   if (node?.state !== 'ready')
-    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, ${record?.policy ? `restore its last backup (quorate volumes restore ${name} --node NODE), ` : ''}or move a copy of the volume (quorate volumes move)`;
+    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, ${adviseRestore(record, `${name} --node NODE`)}or move a copy of the volume (quorate volumes move)`;
   if (hasForeign(node, name)) return describeForeign(node, name);
   if (isHome(node, volume))
     return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
-  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, ${record?.policy ? `restore its last backup (quorate volumes restore ${name}), ` : ''}move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
+  return `volume ${name} is missing on node ${nodeId}, and is not replaced by an empty one: bring its disk back, name its directory with --volumes, ${adviseRestore(record, name)}move a copy of it (quorate volumes move), or give its data up (quorate volumes delete)`;
 }
 
 /** Why no node has all these volumes ready, and what to do; or null. */

@@ -1,4 +1,5 @@
 /** Chooses the backup of a restore, and checks all of it before any machine is changed. */
+
 import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
 import { Readable } from 'node:stream';
@@ -14,6 +15,7 @@ import { findKey } from '../../backups/keys.js';
 import type { ObjectStore } from '../../backups/object-store.js';
 import { openBackup, readBackupHeader } from '../../manager/backup/file.js';
 import { BackupError, type BackupHeader } from '../../manager/backup/header.js';
+import { openPlainFile } from '../../manager/backup/plain-file.js';
 import { decrypt } from '../../manager/keys/recovery-key.js';
 import type { BackupRef } from '../../model/backup.js';
 import { QuorateError } from '../../protocol/errors.js';
@@ -82,7 +84,7 @@ function withOlderBackup(error: unknown, older: BackupRef | undefined): unknown 
 
 /** For a file that `quorate backup` has written, such as the backup that is saved before an upgrade. */
 export async function openFromFile(path: string, keys: readonly string[]): Promise<RestoreSource> {
-  const { header } = await openBackup(path);
+  const { header } = await openBackup(path, undefined, keys);
   const { cas } = header;
   const recoveryKey = keys.find((key) => cas !== null && decrypt(key, cas) !== null);
   if (recoveryKey === undefined)
@@ -92,5 +94,7 @@ export async function openFromFile(path: string, keys: readonly string[]): Promi
         ? `${path} was made without a recovery key, so it lacks the cluster's CA. Restore it by hand with quorate restore, as docs/operations/restore.md describes`
         : `none of your recovery keys opens ${path}. Name the right key with --recovery-key-file. Nothing was changed`,
     );
-  return { name: path, header, recoveryKey, read: () => createReadStream(path) };
+
+  const file = await openPlainFile(path, keys);
+  return { name: path, header, recoveryKey, read: () => Readable.from(file.read()) };
 }

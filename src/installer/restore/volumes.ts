@@ -3,10 +3,12 @@
  * declared lost are restored. A machine that is merely away, or whose disk is not mounted, may have
  * newer data than any backup.
  */
+
 import { toRestoreRequest } from '../../client/resources/volumes.js';
 import { FINISHED } from '../../model/model.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
+import { describeSizes } from '../../protocol/volume-text.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { formatTime, print } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
@@ -234,12 +236,14 @@ export class LostVolumes {
       );
       return null;
     }
-    for (const { name: each, backup } of plan.volumes)
+    for (const { name: each, backup, ...sizes } of plan.volumes) {
       print(
         backup === null
           ? `Creating the volume ${each} empty on ${nodeId}, because its file says backup: false.`
           : `Restoring the volume ${each} on ${nodeId} as it was at ${formatTime(backup.createdAt)}, from the backup ${backup.id}.`,
       );
+      for (const line of describeSizes(sizes)) print(sanitize(line));
+    }
     for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
     const request = await toRestoreRequest(plan, this.#options.keys);
     return (await this.#api.call('restoreVolume', request)).taskId;

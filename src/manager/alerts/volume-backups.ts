@@ -1,7 +1,18 @@
+import {
+  findLastBackup,
+  hasHealthyInstance,
+  listBusyVolumes,
+  MAX_BACKUPS_PER_NODE,
+} from '../../cluster/queries/volume-backups.js';
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
+import { type ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { formatBytes } from '../../model/bytes.js';
 import { formatDuration } from '../../model/durations.js';
+import { must } from '../../model/invariant.js';
 import { inScope, type Scope } from '../../model/scope.js';
+import { type VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
 import type { Replica } from '../replica/replica.js';
 import { summarizeVolumeBackups } from '../summaries/volume-backups.js';
 
@@ -12,36 +23,82 @@ export function computeVolumeBackupAlerts(
   scope: Scope,
   maxNamed = MAX_ALERTS,
 ): Alert[] {
-  const { state } = replica;
-  return [...summarizeVolumeBackups(state, replica.clusterMs())]
-    .filter(
-      ([name, status]) => inScope(scope, name) && ['overdue', 'failing'].includes(status.state),
-    )
-    .sort(([a], [b]) => (a < b ? -1 : 1))
+  const statuses = [...summarizeVolumeBackups(replica.state, replica.clusterMs())]
+    .filter(([name]) => inScope(scope, name))
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+
+  const missed = statuses
+    .filter(([, { state }]) => state === 'overdue' || state === 'failing')
     .slice(0, maxNamed)
-    .map(([name, { state: condition, last, error, taskId }]) => {
-      const age =
-        last === null
-          ? 'It has no good backup'
-          : `Its last good backup is ${formatDuration(replica.dateMs() - last.createdAt)} old`;
-      if (condition === 'failing')
-        return createAlert(
-          'volumeBackupFailing',
-          name,
-          `The backup of volume ${name} has failed, and will be tried again: ${error}. ${age}.`,
-          `tasks/${taskId}`,
-        );
-      const volume = state.volumes.byName.get(name);
-      const idle =
-        taskId === null
-          ? 'the cluster is paused, or the service that makes the dump has no healthy instance'
-          : `task ${taskId} has not finished`;
-      const cause = (volume && findVolumeProblem(state, volume)) ?? error ?? idle;
-      return createAlert(
-        'volumeBackupOverdue',
-        name,
-        `The backup of volume ${name} is overdue: ${cause}. ${age}.`,
-        'services',
-      );
-    });
+    .map(([name, status]) => toMissedAlert(replica, name, status, scope));
+  const shrunk = statuses.flatMap(([name]) => findShrunkAlert(replica, name) ?? []);
+
+  return [...missed, ...shrunk.slice(0, maxNamed)];
+}
+
+function toMissedAlert(
+  replica: Replica,
+  name: string,
+  status: VolumeBackupStatus,
+  scope: Scope,
+): Alert {
+  const { last, error, taskId } = status;
+  const age =
+    last === null
+      ? 'It has no good backup'
+      : `Its last good backup is ${formatDuration(replica.dateMs() - last.createdAt)} old`;
+
+  if (status.state === 'failing')
+    return createAlert(
+      'volumeBackupFailing',
+      name,
+      `The backup of volume ${name} has failed, and will be tried again: ${error}. ${age}.`,
+      `tasks/${taskId}`,
+    );
+
+  const cause = explainDelay(replica.state, name, scope);
+  return createAlert(
+    'volumeBackupOverdue',
+    name,
+    `The backup of volume ${name} is overdue: ${cause}. ${age}.`,
+    'services',
+  );
+}
+
+function explainDelay(state: ClusterState, name: string, scope: Scope): string {
+  const { byName, backups } = state.volumes;
+  const volume = must(byName.get(name), 'an overdue volume exists');
+  const { taskId, failure, policy } = must(backups.get(name), 'an overdue volume has a record');
+
+  const problem = findVolumeProblem(state, volume);
+  if (problem !== null) return problem;
+  if (taskId !== null) return failure?.reason ?? `task ${taskId} has not finished`;
+  if (state.paused.has(ALL_SERVICES)) return 'the cluster is paused';
+
+  const busy = listBusyVolumes(state, volume.nodeId);
+  if (busy.length >= MAX_BACKUPS_PER_NODE) {
+    const others = busy.map((other) => (inScope(scope, other) ? other : "another team's volume"));
+    return `node ${volume.nodeId} makes only ${MAX_BACKUPS_PER_NODE} backups at a time, and is still busy with ${others.join(' and ')}`;
+  }
+
+  const { commands } = policy || {};
+  if (commands && !hasHealthyInstance(state, commands.service))
+    return `service ${commands.service}, which makes the dump, has no healthy instance`;
+  return failure?.reason ?? 'the next backup is about to begin';
+}
+
+function findShrunkAlert(replica: Replica, name: string): Alert | null {
+  const record = replica.state.volumes.backups.get(name);
+  if (!record?.policy || record.policy.mayShrink) return null;
+
+  const last = findLastBackup(replica.state, record);
+  if (last?.collapse === undefined || last.collapse.expiresAt <= replica.dateMs()) return null;
+
+  const { backupId, bytes, expiresAt } = last.collapse;
+  return createAlert(
+    'volumeBackupShrunk',
+    name,
+    `The data in the backups of volume ${name} has shrunk to less than a tenth. The last backup takes ${formatBytes(last.bytes)} in the store, but the backup ${backupId} takes ${formatBytes(bytes)}, and will be kept at least until ${new Date(expiresAt).toISOString()}. If data was lost, run quorate volumes restore ${name} --backup ${backupId}. If the volume is emptied on purpose, add mayShrink: true to its backup.`,
+    'services',
+  );
 }

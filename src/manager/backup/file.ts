@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
 import { replaceFile } from '../../../storage/files.js';
 import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
+import { openPlainFile } from './plain-file.js';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
@@ -88,28 +88,39 @@ export interface Backup {
   chunks(): AsyncIterable<Uint8Array>;
 }
 
-/** Verifies the whole file before any of it is used. Rejects with a BackupError or I/O error. */
+/**
+ * Verifies the whole file before any of it is used. `recoveryKeys` are needed only for an encrypted
+ * file from the store. Rejects with a BackupError or I/O error.
+ */
 export async function openBackup(
   path: string,
   onProgress: (bytes: number) => void = () => {},
+  recoveryKeys: readonly string[] = [],
 ): Promise<Backup> {
+  const file = await openPlainFile(path, recoveryKeys);
+
   const check = new ChecksumVerifier();
   let bytes = 0;
-  for await (const chunk of createReadStream(path, {
-    highWaterMark: 1 << 20,
-  }) as AsyncIterable<Buffer>) {
+  for await (const chunk of file.read()) {
     check.add(chunk);
     bytes += chunk.length;
     onProgress(bytes);
   }
-  if (!check.isValid())
+  const isValid = check.isValid();
+  if (!isValid && file.isEncrypted)
+    throw new BackupError(
+      'backupFormat',
+      `${path} is intact, but it is not a backup of a cluster. If it is the backup of a volume, use quorate volumes restore`,
+    );
+  if (!isValid)
     throw new BackupError(
       'backupDamaged',
       `${path} is not a complete backup: it was truncated or changed, or is another kind of file. Nothing was changed; use another backup`,
     );
+
   const content = (): ByteReader => {
     const gunzip = createGunzip({ chunkSize: 256 << 10 });
-    pipeline(createReadStream(path, { end: bytes - TRAILER_BYTES - 1 }), gunzip, () => {});
+    pipeline(takeBytes(file.read(), bytes - TRAILER_BYTES), gunzip, () => {});
     return new ByteReader(gunzip as AsyncIterable<Buffer>);
   };
   const first = content();
@@ -140,6 +151,18 @@ export async function openBackup(
       }
     },
   };
+}
+
+async function* takeBytes(
+  chunks: AsyncIterable<Uint8Array>,
+  count: number,
+): AsyncIterable<Uint8Array> {
+  let left = count;
+  for await (const chunk of chunks) {
+    yield chunk.subarray(0, left);
+    left -= chunk.byteLength;
+    if (left <= 0) return;
+  }
 }
 
 /** Reads only the header from the bytes of a backup, and does not check the rest. `name` is for errors. */

@@ -9,6 +9,7 @@
  * The replicated state says when the next backup is due, so a failover or a restart does not shift
  * the schedule. At most one backup runs at a time.
  */
+
 import { encrypt } from '../../backups/age.js';
 import { toRecipient } from '../../backups/keys.js';
 import { createBackupName } from '../../backups/layout.js';
@@ -16,6 +17,7 @@ import type { ObjectStore } from '../../backups/object-store.js';
 import { describePruneFailure } from '../../backups/probe.js';
 import { prune } from '../../backups/retention.js';
 import { uploadData, writeManifest } from '../../backups/upload.js';
+import { listDeclaredVolumes } from '../../cluster/queries/volume-backups.js';
 import { type BackupStore, isSamePlace, type StoredBackup } from '../../model/backup.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { formatTimeline } from '../../protocol/timeline.js';
@@ -226,6 +228,9 @@ const isSameAccess = (a: BackupStore, b: BackupStore | undefined): boolean =>
   a.credentials?.secretAccessKey === b?.credentials?.secretAccessKey &&
   b?.isReadOnly === false;
 
+/** Readers accept a manifest of up to 64 KiB, which has room for this many of the longest names. */
+const MAX_VOLUME_NAMES = 800;
+
 /** Uploads the state, and then its manifest. */
 async function uploadState(
   options: StoreBackupsOptions,
@@ -252,6 +257,7 @@ async function uploadState(
     format: 1,
     ...name,
     content: 'state',
+    volumeNames: listDeclaredVolumes(replica.state).slice(0, MAX_VOLUME_NAMES),
     ...data,
     recipient,
     createdBy,

@@ -36,6 +36,7 @@ export const REQUEST_DURATIONS = {
   deadline: duration({ max: '365d' }),
   every: duration({ min: '1s', max: '30d' }),
   duration: duration({ max: '30d' }),
+  idleTimeout: duration({ min: '1s', max: '12h' }),
   olderThan: duration({ max: '36500d' }),
   ttl: duration({ max: '36500d' }),
   wait: duration({ max: '60s' }),

@@ -550,7 +550,14 @@ export const TraefikConfigSchema = Type.Object({
 export const ScaleServiceBodySchema = Closed({
   replicas: Count(0, MAX_REPLICAS, 'How many instances to run'),
 });
-export const RestartServiceBodySchema = Closed({ requestId: RequestId });
+export const RestartServiceBodySchema = Closed({
+  requestId: RequestId,
+  migrate: Type.Optional(
+    Type.Boolean({
+      description: "Run the service's `beforeRollout` again before the instances are replaced",
+    }),
+  ),
+});
 export const RollbackServiceBodySchema = Closed({
   version: Type.Optional(
     Count(

@@ -22,6 +22,18 @@ export const VolumeDefinitionSchema = Closed({
               description: 'Archive the files although a service may be changing them',
             }),
           ),
+          mayShrink: Type.Optional(
+            Type.Boolean({
+              description:
+                'The volume is emptied on purpose, so do not warn if a backup is much smaller than its predecessor',
+            }),
+          ),
+          idleTimeout: Type.Optional(
+            Duration(
+              'idleTimeout',
+              'A dump that writes nothing for this long is ended. Default: 1h',
+            ),
+          ),
           service: Type.Optional(
             Type.String({
               maxLength: 96,
@@ -101,6 +113,13 @@ export const RestoreQuerySchema = Query({
   } as typeof BackupId,
 });
 
+const BackupSizeSchema = Type.Object({
+  bytes: Type.Integer({ description: 'The size of the backup in the store' }),
+  plainBytes: Type.Integer({
+    description: 'The size of the dump or archive before its compression',
+  }),
+});
+
 export const RestorePlanSchema = Type.Object({
   nodeId: Type.String({ description: 'The node that will have the restored volumes' }),
   volumes: Type.Array(
@@ -113,6 +132,13 @@ export const RestorePlanSchema = Type.Object({
         ),
       ),
       backup: Nullable(StoredBackupSchema),
+      size: Type.Optional(BackupSizeSchema),
+      predecessor: Type.Optional(
+        Type.Object(
+          { id: Type.String(), size: BackupSizeSchema },
+          { description: 'The backup before the chosen backup, if the store has one' },
+        ),
+      ),
       hasOtherCopy: Type.Boolean({
         description:
           'Whether another node has a copy of the volume, which may be newer than any backup',

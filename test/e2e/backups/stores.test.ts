@@ -101,6 +101,11 @@ for (const kind of STORE_KINDS)
         [{ to: 's3://absent/x' }, 'storeMisconfigured', /the bucket absent does not exist/],
         [{ region: 'us-west-2' }, 'storeMisconfigured', /region us-west-2 is wrong.*eu-test-1/],
         [{ endpoint: 'http://127.0.0.1:1' }, 'storeUnreachable', /ECONNREFUSED/],
+        [
+          { endpoint: real.address.endpoint.replace('http', 'https') },
+          'storeMisconfigured',
+          /with http:\/\/ instead/,
+        ],
       ] as const)
         await t.rejects(probe(changes), { code, message });
       // The thread of an opened store has a Date of its own, so this store runs in the test's thread.

@@ -6,10 +6,12 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import type { Clock } from '../../../src/shared/clock.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { extractArchive, readArchive } from '../../../src/worker/task/backups/archive.js';
 import { backUp } from '../../../src/worker/task/backups/backup.js';
 import type { VolumeTaskContext } from '../../../src/worker/task/backups/context.js';
+import { withIdleTimeout } from '../../../src/worker/task/backups/idle-timeout.js';
 import t, { type Test } from '../../exact-tap.js';
 
 const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU tar is not installed';
@@ -93,4 +95,26 @@ t.test('no link in a forged archive leads a restore out of the volume', { skip }
       script,
     );
   }
+});
+
+t.test('the wait for a dump has a limit, but the wait for the store does not count', async (t) => {
+  const timers = new Set<() => void>();
+  const after = (_ms: number, fire: () => void) => {
+    timers.add(fire);
+    return { cancel: () => timers.delete(fire) };
+  };
+  async function* hangAfterOneChunk(): AsyncIterable<Uint8Array> {
+    yield Buffer.from('row');
+    await new Promise(() => {});
+  }
+  const dump = withIdleTimeout(hangAfterOneChunk(), { after } as unknown as Clock, 3_600_000);
+  const chunks = dump[Symbol.asyncIterator]();
+
+  await chunks.next();
+  t.equal(timers.size, 0, 'no timer runs while the chunk is being uploaded');
+
+  const next = chunks.next();
+  await new Promise(setImmediate);
+  for (const fire of timers) fire();
+  await t.rejects(next, { message: /has written nothing for 1h/ });
 });

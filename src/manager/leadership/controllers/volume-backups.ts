@@ -1,15 +1,22 @@
-import { observeAll } from '../../../cluster/queries/services.js';
-import { getBackupDueAt, listBackedUp } from '../../../cluster/queries/volume-backups.js';
+import {
+  getBackupDueAt,
+  hasHealthyInstance,
+  listBackedUp,
+  listServicesOn,
+  listWrittenBy,
+  MAX_BACKUPS_PER_NODE,
+} from '../../../cluster/queries/volume-backups.js';
 import { findVolumeProblem } from '../../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
+import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { type Volume } from '../../../model/volume.js';
+import { type VolumeBackups } from '../../../model/volume-backup.js';
 import type { Controller } from './controller.js';
 
 const INTERVAL_MS = 1000;
-/** Each backup keeps about one core busy, so a node makes only this many by itself at a time. */
-const MAX_BACKUPS_PER_NODE = 2;
 /** If a restore waited for its node without a limit, it could replace the data days later. */
 const MAX_RESTORE_WAIT_MS = 600_000;
 
@@ -32,18 +39,48 @@ function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command
   const { byName } = state.volumes;
   // A task that waits for a missing volume has no node, and must not hold up the other volumes.
   const busy = records.map(({ taskId }) => taskId && state.tasks.get(taskId)?.status.nodeId);
+
   for (const record of records) {
-    const { name, taskId, policy } = record;
+    const { name, taskId } = record;
     const volume = byName.get(name);
     if (volume === undefined || taskId !== null || getBackupDueAt(state, record) > nowMs) continue;
     if (findVolumeProblem(state, volume) !== null) continue;
     if (busy.filter((id) => id === volume.nodeId).length >= MAX_BACKUPS_PER_NODE) continue;
-    const { commands } = policy || {};
-    if (commands && !observeAll(state, commands.service).some((each) => each.state === 'healthy'))
-      continue;
+    if (waitsForService(state, record, volume, nowMs)) continue;
+
     busy.push(volume.nodeId);
     yield { type: 'backUpVolume', id: name };
   }
+}
+
+/**
+ * A dump needs a healthy instance. The first archive of a volume waits for the volume's writers too,
+ * because it would otherwise be empty. A writer may never start, so that wait ends after one interval.
+ */
+function waitsForService(
+  state: ClusterState,
+  { name, policy, last, sinceAt }: VolumeBackups,
+  volume: Volume,
+  nowMs: ClusterTime,
+): boolean {
+  if (!policy) return false;
+  if (policy.commands !== null) return !hasHealthyInstance(state, policy.commands.service);
+
+  const isFirst = last?.volumeId !== volume.id;
+  const waitedMs = nowMs - Math.max(sinceAt, volume.createdAt);
+  if (!isFirst || waitedMs >= policy.everyMs) return false;
+
+  const writers = listServicesOn(state, [name]).filter((each) =>
+    listWrittenBy(each).includes(name),
+  );
+  return writers.some((writer) => isStarting(state, writer));
+}
+
+function isStarting(state: ClusterState, service: Service): boolean {
+  if (service.replicas === 0) return false;
+  // Without a health check, an instance is healthy before it has written anything.
+  const isFirstRollout = service.stableVersion === null && isRollingOut(service);
+  return isFirstRollout || !hasHealthyInstance(state, service.id);
 }
 
 function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Iterable<Command> {

@@ -1,42 +1,108 @@
 import { createGzip } from 'node:zlib';
 import { encrypt } from '../../../backups/age.js';
+import { pause } from '../../../client/retry.js';
 import { must } from '../../../model/invariant.js';
-import { isSameVolume } from '../../../model/volume.js';
+import { isSameVolume, type VolumeRef } from '../../../model/volume.js';
 import type { DumpCommands } from '../../../model/volume-backup.js';
+import { DEFAULT_DUMP_IDLE_TIMEOUT_MS } from '../../../model/volume-backup.js';
+import { type StepResults } from '../../../protocol/volume-steps.js';
+import { type InstanceAttempt } from '../../services/instance.js';
 import { readArchive } from './archive.js';
 import { readDump } from './commands.js';
 import { announce, takeStep, type VolumeTaskContext } from './context.js';
+import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
+import { withIdleTimeout } from './idle-timeout.js';
 import { CHUNK_BYTES, through, upload } from './transfer.js';
 
 /** PERF: the default level 6 makes a dump only slightly smaller, and takes twice the CPU from a database. */
 const GZIP_LEVEL = 3;
 
-/** Streams the volume of an attempt, whose files are at `path`, to the store. */
+const ROLLOUT_POLL_MS = 1000;
+
+type Instructions = StepResults['beginBackup'];
+
+/**
+ * Streams the volume of an attempt, whose files are at `path`, to the store. Throws a
+ * DumpInterruptedError if a dump has failed during a deploy of its service.
+ */
 export async function backUp(context: VolumeTaskContext, path: string): Promise<void> {
   const volume = must(context.assignment.volumes?.[0], 'a backup mounts its volume');
-  const { backupId, recipient, isLive, commands } = await takeStep(context, {
-    type: 'beginBackup',
-  });
-  announce(
-    context,
-    commands === null
-      ? `archiving the files of ${volume.name}`
-      : `dumping ${volume.name} in service ${commands.service}`,
-  );
-  const findInstance = ({ service }: DumpCommands) => {
-    const found = [...context.instanceHost.instances].find(
-      (each) =>
-        each.service === service &&
-        each.isHealthy &&
-        each.volumes.some((use) => isSameVolume(use, volume)),
+  const instructions = await takeStep(context, { type: 'beginBackup' });
+  const { isLive, commands, rollout, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = instructions;
+
+  if (commands === null) {
+    announce(context, `archiving the files of ${volume.name}`);
+    return save(context, volume, instructions, readArchive(context, path, isLive));
+  }
+
+  announce(context, `dumping ${volume.name} in service ${commands.service}`);
+  const finished = new AbortController();
+  const signal = AbortSignal.any([context.signal, finished.signal]);
+  try {
+    const dump = readDump(
+      { ...context, signal },
+      findInstance(context, volume, commands),
+      commands.dump,
     );
-    if (found !== undefined) return found;
-    throw new Error(`service ${service} has no healthy instance in which the dump could run`);
-  };
-  const source =
-    commands === null
-      ? readArchive(context, path, isLive)
-      : readDump(context, findInstance(commands), commands.dump);
+    await save(
+      context,
+      volume,
+      instructions,
+      withIdleTimeout(dump, context.leader.clock, idleTimeoutMs),
+    );
+  } catch (error) {
+    // The deploy may be waiting for the dump's locks, so the dump must end first.
+    finished.abort();
+    if (!(error instanceof IdleDumpError) && (await waitForDeploy(context, rollout)))
+      throw new DumpInterruptedError(commands.service);
+    throw error;
+  }
+}
+
+function findInstance(
+  { instanceHost }: VolumeTaskContext,
+  volume: VolumeRef,
+  { service }: DumpCommands,
+): InstanceAttempt {
+  const found = [...instanceHost.instances].find(
+    (each) =>
+      each.service === service &&
+      each.isHealthy &&
+      each.volumes.some((use) => isSameVolume(use, volume)),
+  );
+  if (found !== undefined) return found;
+  throw new Error(`service ${service} has no healthy instance in which the dump could run`);
+}
+
+/**
+ * Returns false at once unless the service was deployed during this attempt. Otherwise returns true
+ * when that deploy has ended, well or badly. The next attempt therefore counts as usual, and a broken
+ * dump or service is still reported.
+ */
+async function waitForDeploy(
+  context: VolumeTaskContext,
+  before: Instructions['rollout'],
+): Promise<boolean> {
+  if (before === undefined) return false;
+  const readRollout = async () => (await takeStep(context, { type: 'beginBackup' })).rollout;
+
+  const now = await readRollout();
+  const wasDeployed = before.isUnderWay || now?.isUnderWay || now?.version !== before.version;
+  if (!wasDeployed) return false;
+
+  announce(context, 'waiting until the deploy of the service has ended');
+  while ((await readRollout())?.isUnderWay)
+    await pause(context.leader.clock, ROLLOUT_POLL_MS, context.signal);
+  return true;
+}
+
+/** Compresses, encrypts and uploads an archive or a dump. */
+async function save(
+  context: VolumeTaskContext,
+  volume: VolumeRef,
+  { backupId, recipient, commands }: Instructions,
+  source: AsyncIterable<Uint8Array>,
+): Promise<void> {
   let plainBytes = 0;
   async function* measure(): AsyncIterable<Uint8Array> {
     for await (const chunk of source) {
@@ -47,8 +113,10 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
     if (!context.volumes.has(volume))
       throw new Error(`volume ${volume.name} has disappeared during its backup`);
   }
+
   const compressed = through(measure(), createGzip({ level: GZIP_LEVEL, chunkSize: CHUNK_BYTES }));
   const uploaded = await upload(context, encrypt(compressed, recipient));
+
   const content = commands === null ? 'tar.gz' : 'dump.gz';
   await takeStep(context, { type: 'finishBackup', ...uploaded, content, recipient, plainBytes });
   announce(

@@ -8,6 +8,7 @@ import {
 } from '../../executors/executor.js';
 import { AttemptOutput } from '../../executors/output.js';
 import type { VolumeTaskContext, VolumeTaskHost } from './context.js';
+import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
 
 /** Runs an attempt that backs up or restores volumes. No program of the user's runs outside an instance. */
 export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
@@ -33,11 +34,13 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
           const notice = await savePrivateOutput(context, true);
           const output = hooks.output.result();
           if (stopReason !== null) return stoppedOutcome(stopReason, assignment.timeout, output);
+          if (error instanceof DumpInterruptedError)
+            return createOutcome('released', { ...output, error: error.message });
           // A restore has already repeated its requests, and another attempt would keep a service down.
           return createOutcome('failed', {
             ...output,
             error: `${(error as Error).message}${notice === null ? '' : `; ${notice}`}`,
-            nonRetryable: isRestore,
+            nonRetryable: isRestore || error instanceof IdleDumpError,
           });
         } finally {
           stopping.abort();

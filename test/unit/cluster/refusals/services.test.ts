@@ -89,3 +89,11 @@ t.test('a plan is refused if its service or a pending instance has changed', asy
     stale(/has been assigned/),
   );
 });
+
+t.test('a restart cannot run a migration that the service does not have', async () => {
+  const c = new Story().accepts(putService('web'));
+  c.refuses(
+    { type: 'restartService', id: 'web', requestId: 'r', migrate: true },
+    conflict(/has no beforeRollout/),
+  );
+});

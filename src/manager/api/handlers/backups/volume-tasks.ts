@@ -5,6 +5,7 @@
  * repeated, also with another leader.
  */
 
+import { findLastingCollapse, listCollapses } from '../../../../backups/collapses.js';
 import { toFingerprints } from '../../../../backups/fingerprints.js';
 import { toRecipient } from '../../../../backups/keys.js';
 import { createBackupName, toKey } from '../../../../backups/layout.js';
@@ -18,13 +19,14 @@ import {
   listWrittenBy,
 } from '../../../../cluster/queries/volume-backups.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
-import { type BackupName, formatStore } from '../../../../model/backup.js';
+import { type BackupManifest, type BackupName, formatStore } from '../../../../model/backup.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { FEATURES, type Feature } from '../../../../model/features.js';
 import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
-import { getVersion } from '../../../../model/service.js';
+import { getVersion, isRollingOut } from '../../../../model/service.js';
+import { hasRule } from '../../../../model/versions.js';
 import type { LastBackup } from '../../../../model/volume-backup.js';
 import {
   type BackupPolicy,
@@ -130,9 +132,10 @@ class Steps {
     const { state } = this.#options.replica;
     const {
       name,
-      policy: { isLive, commands },
+      policy: { isLive, commands, idleTimeoutMs },
     } = this.#getBackup();
     const volume = this.#record.name;
+
     // Another file may have added this service after the backup was declared.
     const writer = listServicesOn(state, [volume]).find((each) =>
       listWrittenBy(each).includes(volume),
@@ -143,12 +146,21 @@ class Steps {
       );
     if (commands !== null && listVolumeReferences(commands.dump).length > 0)
       this.#requireFeature('volumeReferences');
+
     requireStore(state);
     const { recoveryKey } = state.access;
     if (recoveryKey === null)
       throw conflict('the cluster has no recovery key: create a key with quorate backup key');
-    const recipient = toRecipient(recoveryKey);
-    return { backupId: name.id, recipient, isLive, commands };
+
+    const service = commands && state.services.byId.get(commands.service);
+    return {
+      backupId: name.id,
+      recipient: toRecipient(recoveryKey),
+      isLive,
+      commands,
+      ...(idleTimeoutMs && { idleTimeoutMs }),
+      ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
+    };
   }
 
   #signPart({
@@ -174,46 +186,66 @@ class Steps {
     return {};
   }
 
-  async #finishBackup({
-    type: _,
-    uploadId,
-    etags,
-    ...data
-  }: StepOf<'finishBackup'>): Promise<object> {
-    const { replica, version, logger } = this.#options;
+  #toManifest(
+    name: BackupName,
+    { commands }: BackupPolicy,
+    { content, recipient, sha256, bytes, plainBytes }: StepOf<'finishBackup'>,
+  ): BackupManifest {
+    return {
+      format: 1,
+      ...name,
+      content,
+      recipient,
+      sha256,
+      bytes,
+      plainBytes,
+      ...(commands && { fingerprints: toFingerprints(commands) }),
+      createdBy: this.#task.status.nodeId ?? '',
+      version: this.#options.version,
+    };
+  }
+
+  #toLastBackup(manifest: BackupManifest, store: string): LastBackup {
+    const { state } = this.#options.replica;
+    const { id, createdAt, bytes, source, recipient } = manifest;
+    const hasCurrentKey = recipient === toRecipient(state.access.recoveryKey ?? '');
+    const collapse = hasRule(state, 'backupSafeguards') && findLastingCollapse(manifest);
+
+    return {
+      id,
+      createdAt,
+      bytes,
+      volumeId: source.volume?.id ?? '',
+      store,
+      ...(!hasCurrentKey && { needsOldKey: true }),
+      ...(collapse && { collapse }),
+    };
+  }
+
+  async #finishBackup(step: StepOf<'finishBackup'>): Promise<object> {
+    const { replica, logger } = this.#options;
     const { name, policy } = this.#getBackup();
     if (this.#record.last?.id === name.id) return {};
     const settings = requireStore(replica.state);
-    const createdBy = this.#task.status.nodeId ?? '';
-    await this.#withStore(async (store) => {
-      await store.completeUpload(toKey(name, 'age'), uploadId, etags, data.bytes);
-      await writeManifest(store, {
-        format: 1,
-        ...name,
-        ...data,
-        ...(policy.commands && { fingerprints: toFingerprints(policy.commands) }),
-        createdBy,
-        version,
-      });
+
+    const draft = this.#toManifest(name, policy, step);
+    const manifest = await this.#withStore(async (store) => {
+      await store.completeUpload(toKey(name, 'age'), step.uploadId, step.etags, step.bytes);
+      const collapses = await listCollapses(store, draft, policy.mayShrink === true);
+      const complete = { ...draft, collapses };
+      await writeManifest(store, complete);
+      return complete;
     });
-    const { id, createdAt, source } = name;
-    const hasCurrentKey = data.recipient === toRecipient(replica.state.access.recoveryKey ?? '');
-    const last: LastBackup = {
-      id,
-      createdAt,
-      bytes: data.bytes,
-      volumeId: source.volume?.id ?? '',
-      store: formatStore(settings),
-      ...(!hasCurrentKey && { needsOldKey: true }),
-    };
+
     await this.#propose({
       type: 'recordVolumeBackup',
       id: this.#record.name,
       epoch: this.#epoch,
-      last,
+      last: this.#toLastBackup(manifest, formatStore(settings)),
     });
+
     // The backup has succeeded whatever happens here, and the next backup will try again.
-    this.#withStore((store) => prune(store, name, { ...settings.keep, ...policy.keep })).catch(
+    this.#withStore((store) => prune(store, manifest, { ...settings.keep, ...policy.keep })).catch(
       (error: Error) =>
         logger.log(
           'warn',

@@ -1,4 +1,5 @@
 /* The routes with which users back up and restore volumes. */
+
 import {
   chooseBackup,
   describeBackup,
@@ -50,6 +51,7 @@ import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { requireLeadership, requireNode } from '../reads.js';
 import { originIsProtected, withStore } from './backups.js';
+import { cannotRestore, choosePart, listOwnBackups } from './restore-sources.js';
 
 const BYTES_PER_PART = 1024;
 
@@ -58,9 +60,6 @@ export function requireVolumeBackups(state: ClusterState): void {
   const gate = { option: 'a backup of a volume', version: RULES.volumeBackups.since };
   throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
 }
-
-const cannotRestore = (reason: string): QuorateError =>
-  new QuorateError('volumeConflict', `${reason}. Nothing was changed`);
 
 export function volumeBackupHandlers(options: HandlersOptions) {
   const { replica } = options;
@@ -83,7 +82,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
     listVolumeBackups: async ({ params: { id } }, { caller }) => {
       await begin(id, caller);
       return withStore(options, async (store) => {
-        const refs = (await listOwnBackups(replica, store)).filter(isOf(id));
+        const refs = await listOwnBackups(replica, store, id);
         return { backups: await describeBackups(store, refs) };
       });
     },
@@ -117,6 +116,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
           hasOtherCopy: describeCopies(replica.state, name).length > 0,
           isDump: source?.content === 'dump.gz',
           backup: source?.backup ?? null,
+          ...(source && { size: source.size }),
+          ...(source?.predecessor && { predecessor: source.predecessor }),
           header: source && store && (await readHeader(store, source.backup)).toString('base64'),
         }));
         return { ...plan, volumes: await Promise.all(volumes) };
@@ -170,17 +171,6 @@ export function volumeBackupHandlers(options: HandlersOptions) {
   });
 }
 
-const isOf = (name: string) => (ref: BackupRef) => ref.source.volume?.name === name;
-
-/** Newest first. A rehearsal is an independent copy, and restores the backups of its original. */
-async function listOwnBackups(
-  { state, config }: Replica,
-  store: ObjectStore,
-): Promise<BackupRef[]> {
-  const clusterIds = new Set([config.clusterId, ...listOrigins(state).toReversed()]);
-  return (await Promise.all([...clusterIds].map((id) => listBackups(store, id)))).flat();
-}
-
 /** Makes every check that needs no download. `chosen` has the ids of backups by volume. */
 async function planRestore(
   replica: Replica,
@@ -190,7 +180,7 @@ async function planRestore(
   chosen: ReadonlyMap<string, string>,
   caller: Caller | null,
 ) {
-  const refs = store === null ? [] : await listOwnBackups(replica, store);
+  const refs = store === null ? [] : await listBackups(store);
   const { state } = replica;
   const node = chooseNode(replica, name, givenNodeId);
   const names = listRestoredTogether(state, name, node.id);
@@ -202,52 +192,17 @@ async function planRestore(
       `a restore of volume ${name} also affects the work of another team`,
     );
   checkNode(node, names, services);
+
+  const request = { replica, store, refs, name, nodeId: node.id, chosen, scope };
+  const parts = await Promise.all(names.map((each) => choosePart(request, each)));
   const warnings = [
     ...names.flatMap((each) => describeCopies(state, each)),
     ...describeHeldApplications(state, services, node.id),
+    ...parts.flatMap((part) => part.warnings),
   ];
-  const parts = await Promise.all(
-    names.map(async (each) => {
-      const volume = state.volumes.byName.get(each);
-      const replaces = volume ? { id: volume.id, nodeId: volume.nodeId } : null;
-      const { policy, last } = state.volumes.backups.get(each) ?? {};
-      const own = refs.filter(isOf(each));
-      // A volume that needs no backups starts empty, but never in the place of data that is fine.
-      const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
-      if (policy === false && !chosen.has(each) && (each !== name || isLost)) {
-        const [older] = own;
-        if (older !== undefined)
-          warnings.push(
-            `the store still has a backup of ${each} from ${new Date(older.createdAt).toISOString()}. To get that data instead of an empty volume, run quorate volumes restore ${each} --node ${node.id} --backup ${older.id}. If that backup is a dump, first declare the volume's dump and restore commands again`,
-          );
-        return { name: each, replaces, source: null };
-      }
-      if (each !== name && own.length === 0)
-        throw cannotRestore(
-          `volume ${each} must be restored together with ${name}, but has no backup. If it may start empty, declare backup: false for it`,
-        );
-      if (store === null) throw storeNotSet();
-      const id = chosen.get(each);
-      const clusterId = id === undefined ? own[0]?.source.clusterId : undefined;
-      const source = await readSource(
-        state,
-        store,
-        each,
-        chooseBackup(own, { id, clusterId, volume: each }),
-      );
-      const { backup } = source;
-      if (id === undefined && last && !own.some((ref) => ref.id === last.id))
-        warnings.push(`the last backup of ${each}, ${last.id}, is not in the store`);
-      // After a volume was deleted by mistake, the newest backup is that of the empty new volume.
-      const earlier = own.find((ref) => ref.source.volume?.id !== backup.source.volume?.id);
-      if (id === undefined && earlier !== undefined)
-        warnings.push(
-          `${each} was created anew or restored earlier. The newest backup of the data from before then is ${earlier.id}`,
-        );
-      return { name: each, replaces, source };
-    }),
-  );
-  const neededMiB = parts.reduce((sum, { source }) => sum + (source?.plainBytes ?? 0), 0) / 2 ** 20;
+
+  const neededMiB =
+    parts.reduce((sum, { source }) => sum + (source?.size.plainBytes ?? 0), 0) / 2 ** 20;
   const freeMiB = requireLeadership(replica).usage.get(node.id)?.disks.volumes?.freeMiB;
   if (freeMiB !== undefined && neededMiB > freeMiB)
     throw cannotRestore(
@@ -325,33 +280,4 @@ function checkNode(node: NodeEntry, names: readonly string[], services: readonly
     if (!fitsLoad(node, spec, getInstanceLoad(node, service.id)))
       throw refuse('other services use the ports, slots or memory that it needs');
   }
-}
-
-async function readSource(state: ClusterState, store: ObjectStore, name: string, ref: BackupRef) {
-  const [backup, manifest] = await Promise.all([
-    describeBackup(store, ref),
-    readManifest(store, ref),
-  ]);
-  const content = VOLUME_CONTENTS.find((each) => each === manifest?.content);
-  if (backup.damage !== null || content === undefined)
-    throw backupDamaged(backup, backup.damage ?? 'it holds neither files nor a dump');
-  const { commands } = state.volumes.backups.get(name)?.policy || {};
-  const service = commands && state.services.byId.get(commands.service);
-  if (
-    content === 'dump.gz' &&
-    !(service && !service.isRemoving && listWrittenBy(service).includes(name))
-  )
-    throw cannotRestore(
-      `the backup of ${name} is a dump, and the cluster does not know how to load it. First apply the file that declares the volume's service and its restore command`,
-    );
-
-  const hasChanged = (field: 'dump' | 'restore'): boolean =>
-    manifest !== null && !!commands && hasCommandChanged(manifest, commands, field);
-  return {
-    backup,
-    content,
-    plainBytes: manifest?.plainBytes ?? 0,
-    hasDumpChanged: hasChanged('dump'),
-    hasRestoreChanged: hasChanged('restore'),
-  };
 }

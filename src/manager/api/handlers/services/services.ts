@@ -10,6 +10,7 @@ import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
+import { requireRule } from '../rules.js';
 import { applyManifest } from './apply.js';
 import { checkVersionRights, requireVisibleService } from './rights.js';
 import { listTraefikRouters } from './routes.js';
@@ -69,8 +70,18 @@ export function serviceHandlers(options: HandlersOptions) {
     scaleService: ({ params: { id }, body: { replicas } }, { caller = null }) =>
       changeAndView({ type: 'scaleService', id, replicas }, caller),
 
-    restartService: ({ params: { id }, body }, { caller = null }) =>
-      changeAndView({ type: 'restartService', id, requestId: toRequestId(body.requestId) }, caller),
+    restartService: async ({ params: { id }, body }, { caller = null }) => {
+      const command = {
+        type: 'restartService',
+        id,
+        requestId: toRequestId(body.requestId),
+      } as const;
+      if (!body.migrate) return changeAndView(command, caller);
+
+      await replica.read();
+      requireRule(replica.state, 'repeatedMigrations', 'migrate');
+      return changeAndView({ ...command, migrate: true }, caller);
+    },
 
     rollbackService: async ({ params: { id }, body }, { caller = null }) => {
       await replica.read();

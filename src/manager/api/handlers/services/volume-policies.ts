@@ -9,6 +9,7 @@ import { formatExactDuration } from '../../../../model/durations.js';
 import { allows } from '../../../../model/permissions.js';
 import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import {
+  type BackupPolicy,
   DEFAULT_VOLUME_BACKUP_EVERY_MS,
   type DeclaredPolicy,
 } from '../../../../model/volume-backup.js';
@@ -17,6 +18,7 @@ import type { ApplyResult, Manifest } from '../../../../protocol/schemas/service
 import type { VolumeDefinition } from '../../../../protocol/schemas/volume-backups.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
 import { requireVolumeBackups } from '../backups/volumes.js';
+import { requireRule } from '../rules.js';
 import { requireDuration } from '../task-options.js';
 import { diff } from './diff.js';
 import { checkDumpCommands } from './dump-commands.js';
@@ -111,8 +113,12 @@ export class VolumePolicies {
     const fail = (field: string, reason: string) => fieldError(['backup', field], reason);
     const everyMs = requireDuration('every', every);
     const writers = this.#writers.get(id) ?? [];
+    const safeguards = this.#parseSafeguards(backup);
+
     if (dump === undefined) {
-      const stray = (['service', 'restore', 'ready'] as const).find((field) => field in backup);
+      const stray = (['service', 'restore', 'ready', 'idleTimeout'] as const).find(
+        (field) => field in backup,
+      );
       if (stray !== undefined)
         throw fail('dump', `${stray} is only for a dump: add the command that writes the dump`);
       if (writers.length > 0 && !live)
@@ -120,7 +126,7 @@ export class VolumePolicies {
           ['backup'],
           `service ${writers[0]} writes to this volume, and a copy of a running database's files is no backup. For a database, name the commands dump and restore. For files that may be copied while they change, such as uploads, write live: true`,
         );
-      return { everyMs, keep, isLive: live, commands: null };
+      return { everyMs, keep, isLive: live, commands: null, ...safeguards };
     }
     if (live) throw fail('live', 'a volume is saved either by a dump or as files: remove live');
     if (restore === undefined)
@@ -133,7 +139,26 @@ export class VolumePolicies {
       everyMs,
       keep,
       isLive: false,
+      ...safeguards,
       commands: { service, dump, restore, ready: ready ?? null },
+    };
+  }
+
+  /** A field that the file omits is left out, so that the record is the same as in 0.8.0. */
+  #parseSafeguards({
+    idleTimeout,
+    mayShrink,
+  }: Exclude<VolumeDefinition['backup'], false | undefined>): Pick<
+    BackupPolicy,
+    'idleTimeoutMs' | 'mayShrink'
+  > {
+    const hasTimeout = idleTimeout !== undefined;
+    if (hasTimeout) requireRule(this.#state, 'backupSafeguards', 'idleTimeout');
+    if (mayShrink) requireRule(this.#state, 'backupSafeguards', 'mayShrink');
+
+    return {
+      ...(hasTimeout && { idleTimeoutMs: requireDuration('idleTimeout', idleTimeout) }),
+      ...(mayShrink && { mayShrink }),
     };
   }
 
@@ -189,8 +214,15 @@ const listKnownReferences = (parts: readonly ManifestPart[], service: string, na
 /** A policy with the field names that a file uses. */
 function toFields(policy: DeclaredPolicy): object {
   if (!policy) return { backup: policy };
-  const { everyMs, keep, isLive, commands } = policy;
+  const { everyMs, keep, isLive, commands, mayShrink, idleTimeoutMs } = policy;
   return {
-    backup: { every: formatExactDuration(everyMs), keep, live: isLive || null, ...commands },
+    backup: {
+      every: formatExactDuration(everyMs),
+      keep,
+      live: isLive || null,
+      ...commands,
+      ...(mayShrink && { mayShrink }),
+      ...(idleTimeoutMs && { idleTimeout: formatExactDuration(idleTimeoutMs) }),
+    },
   };
 }

@@ -1,0 +1,70 @@
+/* A restore takes a database back to the schema of its backup, but the services keep their versions. */
+import { isSame } from '../../../../cluster/queries/services.js';
+import { listServicesOn } from '../../../../cluster/queries/volume-backups.js';
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import type { BackupName } from '../../../../model/backup.js';
+import { toWallTime } from '../../../../model/dates.js';
+import { inScope, type Scope } from '../../../../model/scope.js';
+import { getVersion, type Migration, type Service } from '../../../../model/service.js';
+import { hasRule } from '../../../../model/versions.js';
+import type { RestoreSource } from '../../../../model/volume-backup.js';
+
+/** Returns a warning for each service whose migration may be undone by restoring this backup. */
+export function describeMigrations(
+  state: ClusterState,
+  name: string,
+  { backup, content }: Pick<RestoreSource, 'backup' | 'content'>,
+  scope: Scope,
+): string[] {
+  const servers = listServicesOn(state, [name]);
+  const mayUseData = (service: Service): boolean =>
+    servers.some((server) => {
+      // The address of a database is often in a secret, so any service beside it may be a client.
+      const isBesideDatabase = content === 'dump.gz' && service.application === server.application;
+      return isBesideDatabase || refersTo(service, server);
+    });
+
+  return [...state.services.byId.values()]
+    .filter(
+      (service) => !service.isRemoving && inScope(scope, service.queue) && mayUseData(service),
+    )
+    .filter((service) => hasMigratedSince(state, service, backup))
+    .map(
+      (service) =>
+        `service ${service.id} has run its migration (beforeRollout) since the backup of ${name}. The restore undoes what that migration has changed in ${name}, and nothing will repeat the migration by itself. To repeat it after the restore, ${describeRemedy(state, service)}`,
+    );
+}
+
+function refersTo(service: Service, { id }: Service): boolean {
+  const references = getVersion(service).template.addresses ?? [];
+  return service.dependsOn?.includes(id) || references.some((each) => each.service === id);
+}
+
+function hasMigratedSince(state: ClusterState, service: Service, backup: BackupName): boolean {
+  const migration = service.lastMigration ?? estimateMigration(service);
+  if (migration === null) return false;
+
+  // The time of a backup is rounded down to a second, so the log decides within that second.
+  const laterMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
+  const isSameSecond = laterMs >= 0 && laterMs < 1000;
+  return isSameSecond ? migration.revision > backup.revision : laterMs > 0;
+}
+
+/** Before cluster version 6 no migration was recorded, but the versions show when one was begun. */
+function estimateMigration({ versions, revision }: Service): Migration | null {
+  const migrated = versions.findLast(({ template, hold }, index) => {
+    const isRestart = isSame(template, versions[index - 1]?.template);
+    return template.beforeRollout !== undefined && hold === undefined && !isRestart;
+  });
+  return migrated === undefined ? null : { finishedAt: migrated.createdAt, revision };
+}
+
+function describeRemedy(state: ClusterState, service: Service): string {
+  const { template, hold } = getVersion(service);
+  if (hold !== undefined) return "apply the service's file again";
+
+  const canRestart = hasRule(state, 'repeatedMigrations') && template.beforeRollout !== undefined;
+  return canRestart
+    ? `run quorate services restart ${service.id} --migrate`
+    : 'apply a new version of the service that has the migration';
+}

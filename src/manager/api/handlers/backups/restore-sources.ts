@@ -1,0 +1,241 @@
+/* Chooses the backup for each volume of a restore, and says what the user should know about it. */
+import {
+  chooseBackup,
+  describeBackup,
+  listBackups,
+  readManifest,
+} from '../../../../backups/catalog.js';
+import { findLastingCollapse, selectEarlier } from '../../../../backups/collapses.js';
+import { backupDamaged } from '../../../../backups/errors.js';
+import { hasCommandChanged } from '../../../../backups/fingerprints.js';
+import { type ObjectStore } from '../../../../backups/object-store.js';
+import { listWrittenBy } from '../../../../cluster/queries/volume-backups.js';
+import { findVolumeProblem } from '../../../../cluster/queries/volumes.js';
+import { type BackupManifest, type BackupRef } from '../../../../model/backup.js';
+import { type NodeId } from '../../../../model/ids.js';
+import { must } from '../../../../model/invariant.js';
+import { type Scope } from '../../../../model/scope.js';
+import { VOLUME_CONTENTS } from '../../../../model/volume-backup.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import { listOrigins, storeNotSet } from '../../../backup/cluster-store.js';
+import { type Replica } from '../../../replica/replica.js';
+import { describeMigrations } from './migrations.js';
+
+export interface SourceRequest {
+  readonly replica: Replica;
+  readonly store: ObjectStore | null;
+  /** All backups in the store, including those of other clusters, newest first. */
+  readonly refs: readonly BackupRef[];
+  /** The volume that the user has asked for. */
+  readonly name: string;
+  readonly nodeId: NodeId;
+  /** The ids of the backups that the user has named, by volume. */
+  readonly chosen: ReadonlyMap<string, string>;
+  readonly scope: Scope;
+}
+
+type Source = Awaited<ReturnType<typeof readSource>>;
+
+export const cannotRestore = (reason: string): QuorateError =>
+  new QuorateError('volumeConflict', `${reason}. Nothing was changed`);
+
+const isOf = (name: string) => (ref: BackupRef) => ref.source.volume?.name === name;
+const formatDate = ({ createdAt }: BackupRef): string => new Date(createdAt).toISOString();
+const toSize = ({ bytes, plainBytes = 0 }: BackupManifest) => ({ bytes, plainBytes });
+
+/** Newest first. A drill is an independent copy, and restores the backups of its original. */
+const listOwnClusterIds = ({ state, config }: Replica): string[] => [
+  ...new Set([config.clusterId, ...listOrigins(state).toReversed()]),
+];
+
+/** Lists this cluster's backups of a volume, newest first. */
+export async function listOwnBackups(
+  replica: Replica,
+  store: ObjectStore,
+  name: string,
+): Promise<BackupRef[]> {
+  const lists = await Promise.all(listOwnClusterIds(replica).map((id) => listBackups(store, id)));
+  return lists.flat().filter(isOf(name));
+}
+
+const selectOwn = ({ replica, refs }: SourceRequest, name: string): BackupRef[] =>
+  listOwnClusterIds(replica)
+    .flatMap((id) => refs.filter(({ source }) => source.clusterId === id))
+    .filter(isOf(name));
+
+/** Plans the restore of one volume. A `source` of null means that the volume is created empty. */
+export async function choosePart(request: SourceRequest, name: string) {
+  const { state } = request.replica;
+  const volume = state.volumes.byName.get(name);
+  const replaces = volume ? { id: volume.id, nodeId: volume.nodeId } : null;
+
+  // A volume that needs no backups starts empty, but never in the place of data that is fine.
+  const hasOptedOut = state.volumes.backups.get(name)?.policy === false;
+  const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
+  const isCompanion = name !== request.name;
+  if (hasOptedOut && !request.chosen.has(name) && (isCompanion || isLost))
+    return { name, replaces, source: null, warnings: describeUnusedBackup(request, name) };
+
+  const source = await readSource(request, name, chooseRef(request, name));
+  const isNewest = request.chosen.size === 0;
+  const warnings = [
+    ...(isNewest ? describeAlternatives(request, name, source.backup) : []),
+    ...describeSource(request, name, source),
+    ...describeMigrations(state, name, source, request.scope),
+  ];
+  return { name, replaces, source, warnings };
+}
+
+/** The backup of another cluster is chosen only if the user has named a backup of that cluster. */
+function chooseRef(request: SourceRequest, name: string): BackupRef {
+  const named = findNamed(request, name);
+  if (named !== null) return named;
+
+  const leading = findNamed(request, request.name);
+  const ref = leading === null ? selectOwn(request, name)[0] : findNearest(request, name, leading);
+  if (ref !== undefined) return ref;
+
+  if (name !== request.name)
+    throw cannotRestore(
+      `volume ${name} must be restored together with ${request.name}, but has no backup. If it may start empty, declare backup: false for it`,
+    );
+  if (request.store === null) throw storeNotSet();
+
+  const [hint] = describeEarlierCluster(request, name);
+  throw new QuorateError(
+    'backupNotFound',
+    hint === undefined
+      ? `the store has no backup of the volume ${name}. Check the bucket and the prefix, and see quorate backup list`
+      : `this cluster has made no backup of the volume ${name}, but ${hint}`,
+  );
+}
+
+function findNamed({ store, refs, chosen }: SourceRequest, name: string): BackupRef | null {
+  const id = chosen.get(name);
+  if (id === undefined) return null;
+  if (store === null) throw storeNotSet();
+  return chooseBackup(refs.filter(isOf(name)), { id });
+}
+
+/** A database and its uploads agree best if their backups were made at about the same time. */
+function findNearest(
+  request: SourceRequest,
+  name: string,
+  leading: BackupRef,
+): BackupRef | undefined {
+  const ofSameCluster = request.refs
+    .filter(isOf(name))
+    .filter(({ source }) => source.clusterId === leading.source.clusterId);
+  const candidates = ofSameCluster.length > 0 ? ofSameCluster : selectOwn(request, name);
+
+  const getDistance = (ref: BackupRef, field: 'createdAt' | 'revision'): number =>
+    Math.abs(ref[field] - leading[field]);
+  return candidates
+    .filter(({ bytes }) => bytes !== null)
+    .sort(
+      (a, b) =>
+        getDistance(a, 'createdAt') - getDistance(b, 'createdAt') ||
+        getDistance(a, 'revision') - getDistance(b, 'revision'),
+    )
+    .at(0);
+}
+
+async function readSource(request: SourceRequest, name: string, ref: BackupRef) {
+  const { state } = request.replica;
+  const store = must(request.store, 'a backup was found in the store');
+  const [earlier] = selectEarlier(request.refs, ref);
+  const [backup, manifest, predecessor] = await Promise.all([
+    describeBackup(store, ref),
+    readManifest(store, ref),
+    // The predecessor is only shown, so it must not keep a good backup from being restored.
+    earlier && readManifest(store, earlier).catch(() => null),
+  ]);
+
+  const content = VOLUME_CONTENTS.find((each) => each === manifest?.content);
+  if (backup.damage !== null || manifest === null || content === undefined)
+    throw backupDamaged(backup, backup.damage ?? 'it holds neither files nor a dump');
+
+  const { commands } = state.volumes.backups.get(name)?.policy || {};
+  const service = commands && state.services.byId.get(commands.service);
+  const canLoadDump = service && !service.isRemoving && listWrittenBy(service).includes(name);
+  if (content === 'dump.gz' && !canLoadDump)
+    throw cannotRestore(
+      `the backup of ${name} is a dump, and the cluster does not know how to load it. First apply the file that declares the volume's service and its restore command`,
+    );
+
+  return {
+    backup,
+    content,
+    size: toSize(manifest),
+    predecessor: predecessor && { id: predecessor.id, size: toSize(predecessor) },
+    collapse: findLastingCollapse(manifest),
+    hasDumpChanged: !!commands && hasCommandChanged(manifest, commands, 'dump'),
+    hasRestoreChanged: !!commands && hasCommandChanged(manifest, commands, 'restore'),
+  };
+}
+
+function* describeSource(
+  { replica, refs }: SourceRequest,
+  name: string,
+  source: Source,
+): Iterable<string> {
+  const { clusterId } = source.backup.source;
+  if (!listOwnClusterIds(replica).includes(clusterId))
+    yield `the backup of ${name} was made by another cluster, ${clusterId}`;
+
+  const larger = refs.find(({ id }) => id === source.collapse?.backupId);
+  if (larger !== undefined)
+    yield `this backup of ${name} has less than a tenth of the data of the backup from ${formatDate(larger)}. To get that data instead, run quorate volumes restore ${name} --backup ${larger.id}`;
+
+  if (source.hasRestoreChanged)
+    yield `the restore command of ${name} has changed since this backup was made. The current command will be used, so make sure that it can load the older dump`;
+}
+
+/** Names the backups that the user may want instead of the newest backup. */
+function* describeAlternatives(
+  request: SourceRequest,
+  name: string,
+  newest: BackupRef,
+): Iterable<string> {
+  const own = selectOwn(request, name);
+  const last = request.replica.state.volumes.backups.get(name)?.last;
+  if (last && !own.some(({ id }) => id === last.id))
+    yield `the last backup of ${name}, ${last.id}, is not in the store`;
+
+  // After a volume was deleted by mistake, the newest backup is that of the empty new volume.
+  const earlier = own.find(({ source }) => source.volume?.id !== newest.source.volume?.id);
+  if (earlier !== undefined)
+    yield `${name} was created anew or restored earlier. The newest backup of the data from before then is ${earlier.id}`;
+
+  yield* describeEarlierCluster(request, name);
+}
+
+/**
+ * A cluster that was built anew soon has a backup of its own empty volume. If the backups of another
+ * cluster have ended before those of this cluster began, that cluster probably has the wanted data.
+ */
+function describeEarlierCluster(request: SourceRequest, name: string): string[] {
+  const ownIds = listOwnClusterIds(request.replica);
+  const firstOwnAt = selectOwn(request, name).at(-1)?.createdAt ?? Number.POSITIVE_INFINITY;
+
+  const oldestFirst = request.refs.filter(isOf(name)).reverse();
+  const newestByCluster = new Map(oldestFirst.map((ref) => [ref.source.clusterId, ref]));
+  const [ref] = [...newestByCluster.values()]
+    .filter(
+      ({ source, createdAt }) => !ownIds.includes(source.clusterId) && createdAt <= firstOwnAt,
+    )
+    .sort((a, b) => b.createdAt - a.createdAt);
+  if (ref === undefined) return [];
+
+  return [
+    `the store has a backup of ${name} that another cluster, ${ref.source.clusterId}, made at ${formatDate(ref)}. To get that data, run quorate volumes restore ${name} --node ${request.nodeId} --backup ${ref.id}`,
+  ];
+}
+
+function describeUnusedBackup(request: SourceRequest, name: string): string[] {
+  const [older] = selectOwn(request, name);
+  if (older === undefined) return [];
+  return [
+    `the store still has a backup of ${name} from ${formatDate(older)}. To get that data instead of an empty volume, run quorate volumes restore ${name} --node ${request.nodeId} --backup ${older.id}. If that backup is a dump, first declare the volume's dump and restore commands again`,
+  ];
+}

@@ -1,0 +1,190 @@
+/** Dumps that hang, are interrupted or collapse, and a cluster that is built anew, with a real store. */
+import { randomBytes } from 'node:crypto';
+import { existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { toPublicKey } from '../../../src/backups/keys.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { TestCluster, temporary, waitFor } from '../cluster.js';
+import { Terminal } from '../pages.js';
+import { addStore, skipWithoutTools, waitForBackup } from './volume-setup.js';
+
+t.setTimeout(0);
+
+const sh = (script: string) => ['sh', '-c', script];
+const COPY = 'cat $QUORATE_VOLUME_DB/rows';
+
+async function deploy({ client }: TestCluster, backup: object, release = 1): Promise<void> {
+  await client.apply({
+    name: 'shop',
+    services: {
+      db: {
+        command: sh(
+          `cd $QUORATE_VOLUME_DB; [ -e rows ] || echo empty > rows; exec sleep 9999${release}`,
+        ),
+        volumes: [{ name: 'db' }],
+        healthCheck: { command: sh('test -s $QUORATE_VOLUME_DB/rows') },
+        update: { minHealthyTime: 0 },
+      },
+    },
+    volumes: {
+      db: { backup: { dump: sh(COPY), restore: sh('cat > $QUORATE_VOLUME_DB/rows'), ...backup } },
+    },
+  });
+  await waitFor(
+    'the rollout',
+    async () => (await client.services.get('shop.db')).state === 'ready',
+  );
+}
+
+t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, async (t) => {
+  const folder = temporary(t);
+  const at = (name: string): string => join(folder, name);
+  const startCluster = async (name: string): Promise<TestCluster> => {
+    const started = await TestCluster.start(t, { managers: 1, workers: [] });
+    await started.local.startWorker('w1', ['--volumes', at(name)]).ready;
+    return started;
+  };
+
+  const cluster = await startCluster('old');
+  const { client } = cluster;
+  const { store, key, keyFile, restoreArgs } = await addStore(t, cluster, 'garage');
+  const withKey = ['--recovery-key-file', keyFile];
+  const rows = randomBytes(1 << 20);
+
+  /** This dump hangs for as long as the file `lock` exists. */
+  const locked = sh(
+    `echo $$ > ${at('pid')}; while [ -e ${at('lock')} ]; do sleep 0.1; done; ${COPY}`,
+  );
+  const takeDumpPid = async (): Promise<string> => {
+    const pid = await waitFor(
+      'a dump',
+      () => existsSync(at('pid')) && readFileSync(at('pid'), 'utf8').trim(),
+    );
+    rmSync(at('pid'));
+    return pid;
+  };
+  const waitForExit = (pid: string) =>
+    waitFor('the end of the dump', () => !existsSync(`/proc/${pid}`));
+  const getStatus = async () => (await client.volumes.get('shop.db')).backup;
+  const listAlerts = async () => (await cluster.cli('status')).stdout;
+
+  await t.test('a silent dump is ended, and its error names the limit', async (t) => {
+    writeFileSync(at('lock'), '');
+    await deploy(cluster, { dump: locked, idleTimeout: '3s' });
+    await waitForExit(await takeDumpPid());
+    t.match(
+      await waitFor('the failure', async () => (await getStatus())?.error),
+      /nothing for 3s.*idleTimeout/,
+    );
+    t.notOk(existsSync(at('pid')), 'there was no second attempt');
+  });
+
+  await t.test('verify fails while a volume has no backup', async (t) => {
+    await client.backups.create();
+    const missing = /no backup of these volumes.*: shop\.db\./;
+    t.match(await cluster.cli('backup', 'verify', ...withKey), { code: 1, stderr: missing });
+
+    const direct = `quorate backup verify --from ${store.address.to} --endpoint ${store.address.endpoint}`;
+    await t.rejects(new Terminal(t, store.env).run(`${direct} ${withKey.join(' ')}`), {
+      message: missing,
+    });
+  });
+
+  await t.test(
+    'neither deploys nor a new command cost a running dump an attempt',
+    { timeout: 0 },
+    async (t) => {
+      await deploy(cluster, { dump: locked });
+      let pid = await takeDumpPid();
+      const taskId = (await getStatus())?.taskId ?? '';
+
+      // The task has three attempts.
+      for (const release of [2, 3, 4]) {
+        await deploy(cluster, { dump: locked }, release);
+        pid = await takeDumpPid();
+      }
+      t.match(await getStatus(), { state: 'waiting', taskId });
+
+      await deploy(cluster, {}, 4);
+      await waitForExit(pid);
+      await waitForBackup(cluster, 'shop.db');
+      t.match(await client.getTask(taskId), { state: 'succeeded', attempt: 1 });
+      t.match(await cluster.cli('backup', 'verify', ...withKey), { code: 0 });
+    },
+  );
+
+  writeFileSync(at('old/shop.db/data/rows'), rows);
+  const full = await client.volumes.backup('shop.db');
+
+  await t.test('a pipe that hides the failure of a dump raises a warning', async (t) => {
+    await deploy(cluster, { dump: sh('false | gzip'), keep: { last: 1, hourly: 0, daily: 0 } }, 4);
+    await client.volumes.backup('shop.db');
+    await waitFor(
+      'retention',
+      async () => (await client.volumes.listBackups('shop.db')).length <= 2,
+    );
+
+    t.match(await listAlerts(), containing(`--backup ${full.id}`));
+    t.match((await cluster.cli('volumes', 'backups', 'shop.db')).stdout, / \d{3} B .* 1\.0 MiB /s);
+  });
+
+  await t.test(
+    'an encrypted file is restored, and is not called damaged',
+    { timeout: 0 },
+    async (t) => {
+      const file = at('cluster.age');
+      const inspect = (...flags: string[]) => cluster.cli('backup', 'inspect', file, ...flags);
+      await cluster.cli('backup', 'download', file);
+      writeFileSync(at('other-key'), createRecoveryKey().text);
+
+      t.match((await inspect()).stderr, /is encrypted\. Name the file/);
+      t.match(
+        (await inspect('--recovery-key-file', at('other-key'))).stderr,
+        /another recovery key/,
+      );
+      t.match(await inspect(...withKey), { code: 0, stdout: /complete/ });
+      t.match(
+        await cluster.cli('restore', file, '--data-dir', at('copy'), '--name', 'm9', ...withKey),
+        { code: 0 },
+      );
+
+      truncateSync(file, 500);
+      t.match((await inspect(...withKey)).stderr, /cannot be decrypted to its end/);
+    },
+  );
+
+  await t.test('a full quota is not called a missing permission', async (t) => {
+    await store.garage('bucket', 'set-quotas', 'backups', '--max-size', '1KiB');
+    await t.rejects(client.backups.create(), { message: /the quota of .* is used up/ });
+    await store.garage('bucket', 'set-quotas', 'backups', '--max-size', 'none');
+  });
+
+  await t.test(
+    "a cluster that was built anew restores the old cluster's backup",
+    { timeout: 0 },
+    async (t) => {
+      await cluster.stop();
+      const anew = await startCluster('new');
+      await anew.client.ca.setRecoveryKey(toPublicKey(key));
+      await anew.client.backups.setStore({
+        ...store.address,
+        credentials: store.credentials,
+        recoveryKey: key,
+      });
+      await deploy(anew, {});
+      const own = await waitForBackup(anew, 'shop.db');
+      t.match(await anew.client.volumes.planRestore('shop.db'), {
+        volumes: [{ backup: { id: own.id } }],
+        warnings: [/a backup of shop\.db that another cluster/],
+      });
+
+      t.match(await anew.cli(...restoreArgs('shop.db', '--backup', full.id)), {
+        code: 0,
+        stderr: /holds 1\.0 MiB.*was made by another cluster/s,
+      });
+      t.ok(readFileSync(at('new/shop.db/data/rows')).equals(rows));
+    },
+  );
+});

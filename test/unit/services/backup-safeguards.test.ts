@@ -1,0 +1,249 @@
+/**
+ * What keeps a useless backup from passing for a good one, and what the plan of a restore says. The
+ * test takes the worker's steps in virtual time. e2e/backups/dumps.long.ts has a real worker and store.
+ */
+import { toRecipient } from '../../../src/backups/keys.js';
+import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import { must } from '../../../src/model/invariant.js';
+import { describeRestorePlan } from '../../../src/protocol/volume-text.js';
+import { STORE } from '../../backups/examples.js';
+import t from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { callerOf, ServiceCluster } from './helpers.js';
+
+const KEY = createRecoveryKey();
+const QUICK = { update: { minHealthyTime: 0 } };
+const DB = { command: ['serve'], volumes: [{ name: 'db' }], ...QUICK };
+const WEB = { command: ['serve'], beforeRollout: { command: ['migrate'] }, ...QUICK };
+const DUMP = { dump: ['dump', '--password=hunter2'], restore: ['load'] };
+const ONLY_LAST = { ...DUMP, keep: { last: 1, hourly: 0, daily: 0 } };
+const VERSION_5 = { number: 5, release: '0.8.0', next: null };
+const LARGE_BYTES = 200 << 10;
+
+const named = (id: string) => ({ params: { id } });
+
+/** `backups` has the `backup` of each volume. */
+function apply(c: ServiceCluster, backups: object, services: object = { db: DB }) {
+  const volumes = Object.fromEntries(
+    Object.entries(backups).map(([name, backup]) => [name, { backup }]),
+  );
+  return c.call('apply', { body: { name: 'shop', services, volumes } });
+}
+
+async function open(backups: object, services?: object): Promise<ServiceCluster> {
+  const c = await ServiceCluster.open(['a']);
+  const { to, credentials } = STORE;
+  await c.call('setBackupStore', { body: { to, credentials, recoveryPublicKey: KEY.publicKey } });
+  await apply(c, backups, services);
+  await c.elapse(3000);
+  return c;
+}
+
+function findTask({ state }: ServiceCluster, name = 'shop.db') {
+  const taskId = state.volumes.backups.get(name)?.taskId;
+  return taskId ? state.tasks.get(taskId) : undefined;
+}
+
+/** Makes a backup of this size, and returns its id. */
+async function backUp(c: ServiceCluster, bytes = 500, name = 'shop.db'): Promise<string> {
+  await c.call('backUpVolume', named(name));
+  await c.elapse(1000);
+  const task = must(findTask(c, name), 'the backup has a task');
+  const step = {
+    type: 'finishBackup',
+    uploadId: 'upload',
+    etags: ['etag'],
+    content: name === 'shop.db' ? 'dump.gz' : 'tar.gz',
+    recipient: toRecipient(KEY.publicKey),
+    sha256: 'a'.repeat(64),
+    bytes,
+    plainBytes: 2 * bytes,
+  };
+  await c.call('takeVolumeStep', {
+    ...named('w1'),
+    body: { task: task.id, epoch: task.status.epoch, step },
+  });
+  await c.crash(task.id, 0);
+  return must(c.state.volumes.backups.get(name)?.last, 'the backup was recorded').id;
+}
+
+async function finishMigration(c: ServiceCluster, exitCode = 0): Promise<void> {
+  await c.elapse(1000);
+  await c.crash((await c.get('shop.web')).beforeRolloutTaskId ?? '', exitCode);
+  await c.elapse(1000);
+}
+
+const plan = (c: ServiceCluster, query = {}) =>
+  c.call('planVolumeRestore', { ...named('shop.db'), query });
+const listIds = async (c: ServiceCluster) =>
+  (await c.call('listVolumeBackups', named('shop.db'))).backups.map(({ id }) => id);
+const listAlerts = async (c: ServiceCluster, context = {}) =>
+  (await c.call('getAlerts', {}, context)).alerts.filter(({ code }) =>
+    code.startsWith('volumeBackup'),
+  );
+
+t.test('a backup that collapses raises a warning, and its predecessor is kept', async (t) => {
+  const c = await open({ db: ONLY_LAST });
+  const full = await backUp(c, LARGE_BYTES);
+  await backUp(c, 233);
+  t.match(
+    describeRestorePlan(await plan(c), 0).join('\n'),
+    containing(`holds 466 B (233 B in the store). The backup before it, ${full}, holds 400 KiB`),
+  );
+
+  const empty = await backUp(c, 233);
+  const remedy = containing(`volumes restore shop.db --backup ${full}`);
+  t.same(await listIds(c), [empty, full]);
+  t.match(await listAlerts(c), [{ code: 'volumeBackupShrunk', text: remedy }]);
+  t.match((await plan(c)).warnings, [remedy]);
+  t.same(await listAlerts(c, callerOf('read', ['blog.*'])), []);
+
+  const refilled = await backUp(c, LARGE_BYTES);
+  t.same(await listAlerts(c), []);
+  t.same(await listIds(c), [refilled, full], 'new rows do not replace the lost rows');
+});
+
+t.test('deleting the larger backup ends the warning, and mayShrink prevents it', async (t) => {
+  const c = await open({ db: ONLY_LAST });
+  const full = await backUp(c, LARGE_BYTES);
+  await backUp(c);
+  await c.call('deleteBackup', named(full));
+  t.same(await listAlerts(c), []);
+  await backUp(c);
+  t.same(await listAlerts(c), []);
+
+  await apply(c, { db: { ...ONLY_LAST, mayShrink: true } });
+  await backUp(c, LARGE_BYTES);
+  const empty = await backUp(c);
+  t.same([await listAlerts(c), await listIds(c)], [[], [empty]]);
+});
+
+t.test('a changed dump command replaces a running backup, or begins a backup', async (t) => {
+  const c = await open({ db: DUMP });
+  const { id, status } = must(findTask(c), 'the first backup runs');
+  const { epoch } = status;
+  await apply(c, { db: { ...DUMP, dump: ['second'] } });
+  await c.elapse(1000);
+  t.match(findTask(c), { id, status: { state: 'running', attempt: 1 } });
+  t.notOk(c.workers.get('w1')?.attempts.has(epoch), 'the worker has ended the old dump');
+
+  await backUp(c);
+  await apply(c, { db: { ...DUMP, dump: ['third'] } });
+  await c.elapse(2000);
+  t.ok(findTask(c));
+  t.same(await listAlerts(c), []);
+});
+
+t.test('a changed restore command begins no backup, but the plan names it', async (t) => {
+  const c = await open({ db: DUMP });
+  await backUp(c);
+  t.same((await plan(c)).warnings, []);
+  t.notMatch(Buffer.concat([...c.sim.bucket.values()]).toString(), /hunter2/);
+
+  await apply(c, { db: { ...DUMP, restore: ['other'] } });
+  await c.elapse(2000);
+  t.equal(findTask(c), undefined);
+  t.match((await plan(c)).warnings, [/the restore command of shop\.db has changed/]);
+});
+
+t.test('the alert about a backup that waits for other backups names them', async (t) => {
+  const volumes = ['a', 'b', 'c'].map((name) => ({ name }));
+  const hourly = { a: { live: true }, b: { live: true } };
+  const c = await open(hourly, { db: { ...DB, volumes } });
+  await apply(c, { ...hourly, c: { live: true, every: '1s' } }, { db: { ...DB, volumes } });
+  await c.elapse(32_000);
+
+  t.match(await listAlerts(c), [{ text: /still busy with shop\.a and shop\.b/ }]);
+  t.match(await listAlerts(c, callerOf('read', ['shop.c'])), [
+    { text: /with another team's volume and another/ },
+  ]);
+});
+
+t.test('the first archive waits for its writer, but only for one interval', async (t) => {
+  const c = await open({ db: { live: true, every: '6s' } }, { db: { ...DB, command: ['slow'] } });
+  t.equal(findTask(c), undefined);
+  await c.elapse(5000);
+  t.ok(findTask(c));
+});
+
+t.test('the plan warns of a later migration, and its command repeats the migration', async (t) => {
+  const c = await open({ db: DUMP }, { db: DB, web: WEB });
+  const before = await backUp(c);
+  await finishMigration(c);
+  await backUp(c);
+  await c.call('restartService', { ...named('shop.web'), body: {} });
+  const { beforeRolloutTaskId, version } = await c.settle('shop.web');
+  t.same((await plan(c)).warnings, []);
+  t.match((await plan(c, { backup: before })).warnings, [/services restart shop\.web --migrate/]);
+
+  const migrate = (requestId: string) =>
+    c.call('restartService', { ...named('shop.web'), body: { migrate: true, requestId } });
+  await migrate('fails');
+  await finishMigration(c, 1);
+  t.match(await c.get('shop.web'), { version, counts: { healthy: 1 } }, 'the instance stays');
+
+  await migrate('succeeds');
+  await migrate('succeeds');
+  await finishMigration(c);
+  const migrated = await c.settle('shop.web');
+  t.equal(migrated.version, version + 2);
+  t.not(migrated.beforeRolloutTaskId, beforeRolloutTaskId);
+  t.match((await plan(c)).warnings, [/has run its migration/]);
+});
+
+t.test('the other volumes take the backups that are nearest to a named backup', async (t) => {
+  const db = { ...DB, volumes: [{ name: 'db' }, { name: 'files' }] };
+  const c = await open({ db: DUMP, files: { live: true } }, { db });
+  const backUpBoth = async () => {
+    await c.elapse(3000);
+    return [await backUp(c), await backUp(c, 500, 'shop.files')];
+  };
+  await backUpBoth();
+  const middle = await backUpBoth();
+  const newest = await backUpBoth();
+
+  const listChosen = async (query = {}) =>
+    (await plan(c, query)).volumes.map(({ backup }) => backup?.id);
+  t.same(await listChosen({ backup: middle[0] }), middle);
+  t.same(await listChosen(), newest);
+});
+
+t.test('a lost volume without a backup gets no advice to restore', async (t) => {
+  const c = await open({ db: DUMP });
+  c.disks.set('w1', []);
+  c.workers.get('w1')?.attempts.clear();
+  await c.join('w1', 'a');
+
+  const { blocked } = await c.until('shop.db', (view) => /is missing/.test(view.blocked ?? ''));
+  t.notMatch(blocked, /volumes restore/);
+});
+
+t.test('under cluster version 5, the records get nothing that 0.8.0 would not write', async (t) => {
+  const c = await open({ db: ONLY_LAST });
+  await c.setVersion(VERSION_5);
+  const tooEarly = { code: 'upgradeUnfinished' };
+  await t.rejects(apply(c, { db: { ...DUMP, mayShrink: true } }), tooEarly);
+  await t.rejects(apply(c, { db: { ...DUMP, idleTimeout: '2h' } }), tooEarly);
+  await t.rejects(
+    c.call('restartService', { ...named('shop.db'), body: { migrate: true } }),
+    tooEarly,
+  );
+
+  const full = await backUp(c, LARGE_BYTES);
+  const empty = await backUp(c);
+  await apply(c, { db: { ...ONLY_LAST, dump: ['other'] } }, { db: DB, web: WEB });
+  await finishMigration(c);
+
+  t.same(Object.keys(c.state.volumes.backups.get('shop.db')?.last ?? {}), [
+    'id',
+    'createdAt',
+    'bytes',
+    'volumeId',
+    'store',
+  ]);
+  t.equal(c.state.services.byId.get('shop.web')?.lastMigration, undefined);
+  t.same(await listIds(c), [empty, full], 'the protection needs no record');
+  t.match((await plan(c, { backup: full })).warnings, [
+    /has run its migration.*apply a new version/,
+  ]);
+});

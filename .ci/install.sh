@@ -63,5 +63,11 @@ install_nightly_tools() {
   install_from_conda_forge receivers ntfy
   PATH=$PATH:$scratch/receivers/bin
   REQUIRED_TOOLS+=' alertmanager ntfy'
+  install_from_debian /usr/sbin/mariadbd=mariadb-server
+  install_from_conda_forge valkey valkey-server=9
+  PATH=$PATH:$scratch/valkey/bin
+  # The check of the recipes runs Valkey as the user nobody.
+  chmod a+x "$scratch"
+  REQUIRED_TOOLS+=' mariadbd valkey-server redis-server'
   REQUIRED_TOOLS+=' wine etcd gitea coredns kubelet kube-apiserver'
 }

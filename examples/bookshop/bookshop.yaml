@@ -68,5 +68,5 @@ volumes:
   db:
     backup:
       every: 1h
-      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" --format custom']
-      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" --dbname postgres --exit-on-error']
+      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" --format custom --compress 0']
+      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" --dbname template1 --create --clean --if-exists --exit-on-error']

@@ -93,5 +93,5 @@ volumes:
   db:
     backup:
       every: 1h
-      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" -U shop --format custom postgres']
-      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" -U shop --dbname postgres --exit-on-error']
+      dump: [sh, -c, 'pg_dump -h "$QUORATE_VOLUME_DB" -U shop --format custom --compress 0 postgres']
+      restore: [sh, -c, 'pg_restore -h "$QUORATE_VOLUME_DB" -U shop --dbname template1 --create --clean --if-exists --exit-on-error']

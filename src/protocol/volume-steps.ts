@@ -27,9 +27,11 @@ export interface Loader {
 }
 
 export interface StepResults {
-  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands' | 'idleTimeoutMs'> & {
+  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands'> & {
     readonly backupId: string;
     readonly recipient: string;
+    /** For how long a dump may write nothing. Before cluster version 6 there is no limit. */
+    readonly idleTimeoutMs?: number;
     /** The state of the service that makes the dump. A leader of 0.8.0 does not send this. */
     readonly rollout?: { readonly version: number; readonly isUnderWay: boolean };
   };

@@ -43,7 +43,13 @@ export const describeNoSingleNode = (application: string, dataNodeId?: string): 
     : `node ${dataNodeId} has its data, but cannot run all of application ${application}: make room there, ask for less, or remove singleNode`;
 
 function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
-  const reasons = new Set(findObstacles(node, spec).map(({ detail }) => detail));
+  const obstacles = findObstacles(node, spec);
+  const reasons = new Set(obstacles.map(({ detail }) => detail));
+
+  const lacksSecret = obstacles.some(({ code }) => code === 'secretMissing');
+  if (lacksSecret && spec.options.application !== '')
+    reasons.add('to use a secret that the cluster stores, list it under secrets: in the file');
+
   const flag = findMissingFlag(node, spec);
   return [...(flag === null ? reasons : reasons.add(`its worker needs ${flag}`))];
 }

@@ -27,6 +27,22 @@ export const listParts: ListParts = () => [
     tools: [...DOCKER, 'postgres', 'minio', 'sqlite3'],
   },
   {
+    name: 'volumes-recipes',
+    what: 'Each recipe of the guide to backups restores a real database with awkward contents.',
+    tier: 'rotation',
+    command: runTests(['e2e/backups/recipes.long']),
+    tools: ['garage', 'postgres', 'mariadbd', 'sqlite3', 'valkey-server', 'redis-server'],
+    guards: ['src/worker/task/backups', 'docs/operations/backup.md'],
+  },
+  {
+    name: 'volumes-dumps',
+    what: 'Dumps hang, are interrupted and collapse, and a new cluster restores the volume of an old cluster.',
+    tier: 'rotation',
+    command: runTests(['e2e/backups/dumps.long']),
+    guards: ['src/backups', 'src/worker/task/backups', 'src/manager/api/handlers/backups'],
+    tools: ['garage', 'sqlite3'],
+  },
+  {
     name: 'volumes-kills',
     what: 'The worker and the leader are killed in each phase of a backup and of a restore of a volume.',
     tier: 'rotation',

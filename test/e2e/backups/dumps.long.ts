@@ -1,4 +1,5 @@
 /** Dumps that hang, are interrupted or collapse, and a cluster that is built anew, with a real store. */
+import { spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -53,32 +54,29 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
   const withKey = ['--recovery-key-file', keyFile];
   const rows = randomBytes(1 << 20);
 
-  /** This dump hangs for as long as the file `lock` exists. */
-  const locked = sh(
-    `echo $$ > ${at('pid')}; while [ -e ${at('lock')} ]; do sleep 0.1; done; ${COPY}`,
-  );
-  const takeDumpPid = async (): Promise<string> => {
-    const pid = await waitFor(
-      'a dump',
-      () => existsSync(at('pid')) && readFileSync(at('pid'), 'utf8').trim(),
-    );
-    rmSync(at('pid'));
-    return pid;
+  /** This dump never ends, and holds the lock of a file for as long as it runs. */
+  const hanging = ['flock', at('lock'), ...sh(`touch ${at('begun')}; sleep 9999`)];
+  const waitForDump = async (): Promise<void> => {
+    await waitFor('a dump', () => existsSync(at('begun')));
+    rmSync(at('begun'));
   };
-  const waitForExit = (pid: string) =>
-    waitFor('the end of the dump', () => !existsSync(`/proc/${pid}`));
+  const waitForExit = () =>
+    waitFor(
+      'the end of the dump',
+      () => spawnSync('flock', ['-n', at('lock'), 'true']).status === 0,
+    );
   const getStatus = async () => (await client.volumes.get('shop.db')).backup;
   const listAlerts = async () => (await cluster.cli('status')).stdout;
 
   await t.test('a silent dump is ended, and its error names the limit', async (t) => {
-    writeFileSync(at('lock'), '');
-    await deploy(cluster, { dump: locked, idleTimeout: '3s' });
-    await waitForExit(await takeDumpPid());
+    await deploy(cluster, { dump: hanging, idleTimeout: '3s' });
+    await waitForDump();
+    await waitForExit();
     t.match(
       await waitFor('the failure', async () => (await getStatus())?.error),
       /nothing for 3s.*idleTimeout/,
     );
-    t.notOk(existsSync(at('pid')), 'there was no second attempt');
+    t.notOk(existsSync(at('begun')), 'there was no second attempt');
   });
 
   await t.test('verify fails while a volume has no backup', async (t) => {
@@ -96,19 +94,19 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
     'neither deploys nor a new command cost a running dump an attempt',
     { timeout: 0 },
     async (t) => {
-      await deploy(cluster, { dump: locked });
-      let pid = await takeDumpPid();
+      await deploy(cluster, { dump: hanging });
+      await waitForDump();
       const taskId = (await getStatus())?.taskId ?? '';
 
       // The task has three attempts.
       for (const release of [2, 3, 4]) {
-        await deploy(cluster, { dump: locked }, release);
-        pid = await takeDumpPid();
+        await deploy(cluster, { dump: hanging }, release);
+        await waitForDump();
       }
       t.match(await getStatus(), { state: 'waiting', taskId });
 
       await deploy(cluster, {}, 4);
-      await waitForExit(pid);
+      await waitForExit();
       await waitForBackup(cluster, 'shop.db');
       t.match(await client.getTask(taskId), { state: 'succeeded', attempt: 1 });
       t.match(await cluster.cli('backup', 'verify', ...withKey), { code: 0 });

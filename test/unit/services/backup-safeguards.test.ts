@@ -247,3 +247,8 @@ t.test('under cluster version 5, the records get nothing that 0.8.0 would not wr
     /has run its migration.*apply a new version/,
   ]);
 });
+
+t.test('a database whose file does not declare its secret is told about that line', async (t) => {
+  const c = await open({ db: DUMP }, { db: { ...DB, env: { PASSWORD: { secret: 'PASSWORD' } } } });
+  t.match((await c.get('shop.db')).blocked, /list it under secrets: in the file/);
+});

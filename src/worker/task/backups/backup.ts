@@ -4,7 +4,6 @@ import { pause } from '../../../client/retry.js';
 import { must } from '../../../model/invariant.js';
 import { isSameVolume, type VolumeRef } from '../../../model/volume.js';
 import type { DumpCommands } from '../../../model/volume-backup.js';
-import { DEFAULT_DUMP_IDLE_TIMEOUT_MS } from '../../../model/volume-backup.js';
 import { type StepResults } from '../../../protocol/volume-steps.js';
 import { type InstanceAttempt } from '../../services/instance.js';
 import { readArchive } from './archive.js';
@@ -28,7 +27,7 @@ type Instructions = StepResults['beginBackup'];
 export async function backUp(context: VolumeTaskContext, path: string): Promise<void> {
   const volume = must(context.assignment.volumes?.[0], 'a backup mounts its volume');
   const instructions = await takeStep(context, { type: 'beginBackup' });
-  const { isLive, commands, rollout, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = instructions;
+  const { isLive, commands, rollout, idleTimeoutMs } = instructions;
 
   if (commands === null) {
     announce(context, `archiving the files of ${volume.name}`);
@@ -44,12 +43,10 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
       findInstance(context, volume, commands),
       commands.dump,
     );
-    await save(
-      context,
-      volume,
-      instructions,
-      withIdleTimeout(dump, context.leader.clock, idleTimeoutMs),
-    );
+    const watched = idleTimeoutMs
+      ? withIdleTimeout(dump, context.leader.clock, idleTimeoutMs)
+      : dump;
+    await save(context, volume, instructions, watched);
   } catch (error) {
     // The deploy may be waiting for the dump's locks, so the dump must end first.
     finished.abort();

@@ -30,6 +30,7 @@ import { hasRule } from '../../../../model/versions.js';
 import type { LastBackup } from '../../../../model/volume-backup.js';
 import {
   type BackupPolicy,
+  DEFAULT_DUMP_IDLE_TIMEOUT_MS,
   toRestoredId,
   type VolumeBackups,
 } from '../../../../model/volume-backup.js';
@@ -132,7 +133,7 @@ class Steps {
     const { state } = this.#options.replica;
     const {
       name,
-      policy: { isLive, commands, idleTimeoutMs },
+      policy: { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS },
     } = this.#getBackup();
     const volume = this.#record.name;
 
@@ -158,7 +159,8 @@ class Steps {
       recipient: toRecipient(recoveryKey),
       isLive,
       commands,
-      ...(idleTimeoutMs && { idleTimeoutMs }),
+      // The limit applies only once a file can raise it.
+      ...(hasRule(state, 'backupSafeguards') && { idleTimeoutMs }),
       ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
     };
   }

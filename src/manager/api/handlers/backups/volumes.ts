@@ -1,32 +1,21 @@
 /* The routes with which users back up and restore volumes. */
 
-import {
-  chooseBackup,
-  describeBackup,
-  describeBackups,
-  listBackups,
-  readManifest,
-} from '../../../../backups/catalog.js';
+import { describeBackups, listBackups } from '../../../../backups/catalog.js';
 import { readHeader } from '../../../../backups/download.js';
-import { backupDamaged } from '../../../../backups/errors.js';
-import { hasCommandChanged } from '../../../../backups/fingerprints.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import {
   listRestoredTogether,
   listServicesOn,
-  listWrittenBy,
 } from '../../../../cluster/queries/volume-backups.js';
 import {
   describeForeign,
   findCopy,
-  findVolumeProblem,
   hasForeign,
   isHome,
 } from '../../../../cluster/queries/volumes.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import type { BackupRef } from '../../../../model/backup.js';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
 import { NO_VOLUMES } from '../../../../model/model.js';
 import { inScope } from '../../../../model/scope.js';
@@ -38,10 +27,9 @@ import {
 } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
-import { VOLUME_CONTENTS } from '../../../../model/volume-backup.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import { listOrigins, requireStore, storeNotSet } from '../../../backup/cluster-store.js';
+import { requireStore } from '../../../backup/cluster-store.js';
 import { toggleSeal } from '../../../backup/file-keys.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';

@@ -106,10 +106,10 @@ export const RULES = {
   quotas: { since: 2 },
   /** A worker whose session is newer than that of its lost node may reconnect. */
   rejoinAfterRestore: { since: 3 },
-  /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
-  restoreHoldsWaits: { since: 6 },
   /** A service records its last migration, and a restart can run the migration again. */
   repeatedMigrations: { since: 6 },
+  /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
+  restoreHoldsWaits: { since: 6 },
   /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
   rootPrefixIsNoPrefix: { since: 5 },
   /** A service stores since when it has had each part of its route (queries/routes.ts). */

@@ -1,7 +1,8 @@
 /* A backup that was fetched from the store is still encrypted. It is decrypted only in memory. */
 import { createReadStream } from 'node:fs';
-import { AgeError, decrypt, openFileKey } from '../../backups/age.js';
+import { AgeError, decrypt } from '../../backups/age.js';
 import { findAgeHeader } from '../../backups/download.js';
+import { openFileKey } from '../../backups/file-key.js';
 import { toAgeIdentity } from '../../backups/keys.js';
 import { BackupError } from './header.js';
 
@@ -17,7 +18,7 @@ export async function openPlainFile(path: string, keys: readonly string[]): Prom
   const header = await findAgeHeader(readRaw());
   if (header === null) return { isEncrypted: false, read: readRaw };
 
-  const identity = await findIdentity(path, header, keys);
+  const identity = findIdentity(path, header, keys);
   async function* read(): AsyncIterable<Uint8Array> {
     try {
       yield* decrypt(readRaw(), identity);
@@ -32,18 +33,9 @@ export async function openPlainFile(path: string, keys: readonly string[]): Prom
   return { isEncrypted: true, read };
 }
 
-async function findIdentity(
-  path: string,
-  header: Uint8Array,
-  keys: readonly string[],
-): Promise<string> {
-  for (const identity of keys.map(toAgeIdentity))
-    try {
-      await openFileKey(header, identity);
-      return identity;
-    } catch (error) {
-      if (!(error instanceof AgeError)) throw error;
-    }
+function findIdentity(path: string, header: Uint8Array, keys: readonly string[]): string {
+  const key = keys.find((each) => openFileKey(header, each) !== null);
+  if (key !== undefined) return toAgeIdentity(key);
 
   const problem = keys.length === 0 ? 'is encrypted' : 'is encrypted for another recovery key';
   throw new BackupError(

@@ -352,12 +352,21 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * A running task ends when its code has stopped, and a handler that has begun its steps keeps
    * running until it has undone its work. With `force`, the task ends at once instead, and releases
    * its slots, key and limits even if its code is still running.
+   *
+   * `run` passes `unlessJoined` when its signal aborts. That option leaves the task of the `run`
+   * unchanged if another caller has submitted the same id or unique key.
    * @throws QuorateError taskNotFound; taskFinished if the task has already succeeded or failed.
    * Cancelling a task twice is not an error.
    */
   async cancel(
     id: string,
-    options: string | { readonly reason?: string; readonly force?: boolean } = {},
+    options:
+      | string
+      | {
+          readonly reason?: string;
+          readonly force?: boolean;
+          readonly unlessJoined?: boolean;
+        } = {},
   ): Promise<TaskView> {
     const body = typeof options === 'string' ? { reason: options } : options;
     const input = { params: { id }, body };
@@ -403,18 +412,28 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * A handler continues after the steps that it has finished. With `fresh: true`, the handler loses
    * its steps, checkpoints and signals and gets new idempotency keys, so its side effects will
    * happen again.
+   *
+   * If a step has returned after a cancel aborted its signal, the step may have done only part of
+   * its work. The retry is then rejected, unless `abortedSteps` says whether to `repeat` such steps
+   * or to `keep` their values. The choice also applies to children and to the members of a workflow.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
   async retry(
     id: string,
-    options: { readonly dependents?: boolean; readonly fresh?: boolean } = {},
+    options: {
+      readonly dependents?: boolean;
+      readonly fresh?: boolean;
+      readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+    } = {},
   ): Promise<RetriedTask> {
-    checkOptions('retry', options, { dependents: true, fresh: true });
+    checkOptions('retry', options, { dependents: true, fresh: true, abortedSteps: true });
     const query: QueryOf<'retryTask'> = {
       ...(options.dependents === true && { dependents: 'retry' }),
       ...(options.fresh === true && { checkpoints: 'drop' }),
+      ...(options.abortedSteps !== undefined && { abortedSteps: options.abortedSteps }),
     };
+
     const result = await this.caller.execute('retryTask', { params: { id }, query });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
@@ -507,12 +526,23 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     options: {
       readonly dependents?: boolean;
       readonly fresh?: boolean;
+      readonly abortedSteps?: 'repeat' | 'keep' | undefined;
       readonly onProgress?: (progress: BulkResult) => void;
     } = {},
   ): Promise<BulkResult> {
-    checkOptions('retryTasks', options, { dependents: true, fresh: true, onProgress: true });
-    const { onProgress, ...rest } = options;
-    const request = { ...rest, filter: toQuery(requireValues('retryTasks', filter)) };
+    checkOptions('retryTasks', options, {
+      dependents: true,
+      fresh: true,
+      abortedSteps: true,
+      onProgress: true,
+    });
+
+    const { onProgress, abortedSteps, ...rest } = options;
+    const request = {
+      ...rest,
+      ...(abortedSteps !== undefined && { abortedSteps }),
+      filter: toQuery(requireValues('retryTasks', filter)),
+    };
     return changeAll(this.caller, 'retryTasks', request, onProgress);
   }
 

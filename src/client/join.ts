@@ -1,16 +1,35 @@
+import type { Problem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
 
-/**
- * Whether a submit has ended up with a task that may be another caller's work, so that giving up
- * must not cancel it. With a generated id, `existing` only means that the request was repeated.
- */
-export const isSharedTask = (
+/** The options with which a caller who gives up cancels its task. */
+export interface GiveUpOptions {
+  readonly unlessJoined?: true;
+}
+
+/** Says how a caller who gives up may cancel its task. Returns null if the task must go on. */
+export function getGiveUpOptions(
   { id, unique }: Pick<TaskRequest, 'id' | 'unique'>,
-  result: Pick<SubmitResult, 'id' | 'existing'>,
+  result: Pick<SubmitResult, 'id' | 'existing' | 'isCreator'>,
   hasGeneratedId: boolean,
-): boolean =>
-  (result.existing && !(hasGeneratedId && result.id === id)) ||
-  (typeof unique === 'object' && unique?.onConflict === 'coalesce');
+): GiveUpOptions | null {
+  // Such a task also does the work of the tasks that it has replaced.
+  if (typeof unique === 'object' && unique?.onConflict === 'coalesce') return null;
+  if (result.isCreator) return { unlessJoined: true };
+
+  // Before cluster version 6, the managers do not say who has created a task. With a generated id,
+  // `existing` only means that the request was repeated.
+  const isOwnTask = !result.existing || (hasGeneratedId && result.id === id);
+  return isOwnTask ? {} : null;
+}
+
+/** Managers of 0.8.0 reject a submit with a `callerId`. The client then leaves that field out. */
+export const isCallerIdUnknown = ({ path, reason }: Problem): boolean =>
+  path?.at(-1) === 'callerId' && reason?.startsWith('unknown field') === true;
+
+export const withoutCallerId = <Request extends { readonly callerId?: string }>({
+  callerId: _,
+  ...request
+}: Request) => request;
 
 /** The task that does the work of a coalesced one, or null. */
 export const getSuccessor = ({ state, unique, replacedBy }: TaskView): string | null =>

@@ -33,7 +33,7 @@ import type {
   WithDates,
 } from './handler-types.js';
 import { createHttpTransport } from './http-call.js';
-import { isSharedTask } from './join.js';
+import { getGiveUpOptions } from './join.js';
 import { SchedulesApi } from './resources/schedules.js';
 import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
 import type { WaitOptions } from './wait.js';
@@ -216,8 +216,8 @@ export class QuorateClient<
    * Runs a handler on a worker and resolves with the handler's result. The call submits a task, and
    * waits until the task has ended.
    *
-   * If `signal` aborts, the task is cancelled. There are two exceptions: a task that already
-   * existed, which this call joined by its id or unique key, and a `coalesce` task. Once the task
+   * If `signal` aborts, the task is cancelled. There are two exceptions: a task that another
+   * caller has also submitted, by its id or unique key, and a `coalesce` task. Once the task
    * is submitted, `run` keeps waiting through an outage of any length, so pass a `signal` if you
    * need a time limit.
    * @throws TaskFailedError with the error that the handler threw; the signal's reason; and any
@@ -232,22 +232,31 @@ export class QuorateClient<
   ): Promise<ResultOf<HandlerMap, Name>> {
     const { signal, onProgress, ...rest } = options ?? {};
     signal?.throwIfAborted();
-    const request = { ...rest, id: rest.id ?? this.#newId() };
+
+    const request = {
+      ...rest,
+      id: rest.id ?? this.#newId(),
+      ...(signal && { callerId: this.#newId() }),
+    };
     // These need to know of the commit at once.
     const isObserved =
       signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
     const submitted = await this.#submitHandler(name, input, request, !isObserved);
     if (submitted.state === 'succeeded' && submitted.result !== undefined)
       return submitted.result.value as ResultOf<HandlerMap, Name>;
+
     const { id } = submitted;
     try {
       const task = await this.waitForLatest(id, { signal, onProgress });
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
-      // The caller gets the reason of its abort, even if the task cannot be cancelled.
-      if (signal?.aborted === true && !isSharedTask(request, submitted, rest.id === undefined))
-        await this.cancel(id, 'the caller does not wait for the result any more').catch(() => {});
+      const giveUp = getGiveUpOptions(request, submitted, rest.id === undefined);
+      if (signal?.aborted === true && giveUp !== null) {
+        const reason = 'the caller does not wait for the result any more';
+        // The caller gets the reason of its abort, even if the task cannot be cancelled.
+        await this.cancel(id, { reason, ...giveUp }).catch(() => {});
+      }
       throw error;
     }
   }

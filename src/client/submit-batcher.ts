@@ -1,15 +1,16 @@
 import type { SerializedValue } from '../model/payload.js';
 import { formatFieldProblem, fromProblem, QuorateError } from '../protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
+import type { SubmitRequest, SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import type { Clock } from '../shared/clock.js';
 import { encodeValue } from '../shared/payload.js';
 import { toRejectedResult } from './errors.js';
 import { getOrderKey } from './group-order.js';
+import { isCallerIdUnknown, withoutCallerId } from './join.js';
 import { execute, overloadBackoffMs, pause, RETRYABLE_CODES, type RetryContext } from './retry.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {
-  readonly task: TaskRequest;
+  readonly task: SubmitRequest;
   readonly bytes: number;
   /** The caller waits for the task's end, and does not need to know of its commit. */
   readonly awaitsResult?: boolean;
@@ -221,6 +222,15 @@ export class SubmitBatcher {
         await this.#send(rest, leftMs, 0, since, isFruitless ? fruitlessRounds + 1 : 0);
         return;
       }
+
+      if (isCallerIdUnknown(result.problem) && batch.some(({ task }) => task.callerId)) {
+        const plain = batch.map((each) => ({ ...each, task: withoutCallerId(each.task) }));
+        const since = ambiguousSince ?? (result.ambiguous ? startedAt : undefined);
+        const leftMs = deadline - this.#clock.nowMs();
+        await this.#send(result.ambiguous ? plain.map(asAmbiguous) : plain, leftMs, waitMs, since);
+        return;
+      }
+
       const { code, detail, path, reason } = result.problem;
       const invalid = code === 'invalidRequest' || code === 'bodyTooLarge';
       if (invalid && batch.length > 1) {

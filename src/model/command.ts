@@ -4,7 +4,7 @@ import type { RetryHints } from './attempts.js';
 import type { StoreAddress, StoredBackup, StoreSettings } from './backup.js';
 import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
-import type { HistoryWrite, SuspendRequest } from './history.js';
+import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type {
   AttemptResult,
@@ -45,7 +45,8 @@ import type { DeclaredPolicy, LastBackup, RestorePart } from './volume-backup.js
 export type Command = CommandBody & Restrictions & { readonly actor?: string };
 
 type CommandBody =
-  | { readonly type: 'submit'; readonly task: FullSpec }
+  /** `callerId` exists from cluster version 6 on (cluster/commands/creators.ts). */
+  | { readonly type: 'submit'; readonly task: FullSpec; readonly callerId?: string }
   /** With `force`, a task that is not exclusive ends at once, even if its code is still running. */
   | {
       readonly type: 'cancel';
@@ -54,6 +55,8 @@ type CommandBody =
       readonly force?: true;
       /** A task that has started is left alone (`cancelUnlessStarted`). From cluster version 5 on. */
       readonly unlessStarted?: true;
+      /** A task that another caller has joined is left alone. From cluster version 6 on. */
+      readonly unlessJoined?: true;
     }
   /**
    * Retries a task that has failed or was cancelled, or ends the backoff of a pending task. With
@@ -65,6 +68,8 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly dependents?: true;
       readonly fresh?: true;
+      /** From cluster version 6 on. */
+      readonly abortedSteps?: AbortedStepsChoice;
     }
   | {
       readonly type: 'signal';

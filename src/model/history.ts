@@ -53,7 +53,7 @@ export const APPENDED_KINDS = [
  * Managers append the others.
  * - end: the backoff, sleep, wait or children at `ref` have ended.
  * - cancel: the task was cancelled, and may undo its work.
- * - reopen: a retry has withdrawn the failure, end or cancel at `ref`.
+ * - reopen: a retry has withdrawn the failure, end, cancel or aborted step at `ref`.
  */
 export type EntryKind = (typeof APPENDED_KINDS)[number] | 'end' | 'cancel' | 'reopen';
 
@@ -81,11 +81,19 @@ export interface HistoryEntry {
   readonly fingerprint?: string;
   /** For a backoff, sleep, wait or children: a cancel does not end it. */
   readonly nonCancellable?: boolean;
+  /** For a step: its body returned after a cancel had aborted a signal that the body was using. */
+  readonly wasAborted?: boolean;
   /** For `end`, `reopen` and a HELD_NOTE: the index of an earlier entry. */
   readonly ref?: number;
   /** For an `end` that is thrown into the handler. */
   readonly code?: 'signalTimeout' | 'childFailed' | 'cancelled';
 }
+
+/** What a retry can do with the steps that are marked with `wasAborted`. */
+export const ABORTED_STEPS_CHOICES = ['repeat', 'keep'] as const;
+export type AbortedStepsChoice = (typeof ABORTED_STEPS_CHOICES)[number];
+/** A retry that lacks the choice is refused with a message that names this flag. */
+export const ABORTED_STEPS_FLAG = '--aborted-steps';
 
 /** An entry as an attempt sends it. */
 export interface EntryWrite<Children> extends Omit<HistoryEntry, 'ref' | 'code'> {

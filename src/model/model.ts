@@ -538,6 +538,8 @@ export const NEW_STATUS = {
   rejections: [] as readonly { readonly nodeId: string; readonly variant: string | null }[],
   /** The newer task with the same unique key that has replaced and cancelled this task. */
   replacedBy: null as TaskId | null,
+  /** The `callerId` of an unfinished task's submit, and whether another caller has joined the task. */
+  creator: null as { readonly callerId: string; readonly isJoined: boolean } | null,
   /** This task has taken over the `queuedSeq` of the task that it replaced. */
   inheritsSeq: false,
   /** The task's place in its queue after it was postponed, or 0. Read it with `placeOf`. */

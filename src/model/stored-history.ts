@@ -1,4 +1,4 @@
-import type { CheckpointValue, HistoryEntry, WaitKind } from './history.js';
+import type { AbortedStepsChoice, CheckpointValue, HistoryEntry, WaitKind } from './history.js';
 import type { Epoch, Revision, TaskId } from './ids.js';
 import type { SerializedValue } from './payload.js';
 import type { StoredSegment, StreamedTry, StreamHeader } from './stream.js';
@@ -48,6 +48,10 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   /** Missing until a step has emitted a chunk, like the counts of the stream's two tables. */
   readonly stream?: StreamHeader;
   readonly counts: { readonly streamPart?: number; readonly streamedTry?: number };
+  /** The last few children, at any depth, that have stored an aborted step. */
+  readonly abortedChildren?: readonly TaskId[];
+  /** What the last retry has chosen for the aborted steps of the children. */
+  readonly abortedSteps?: AbortedStepsChoice | null;
 };
 
 /** The record of an entry. Workers get only `entry`, which never changes. */
@@ -61,6 +65,8 @@ export interface EntryRecord {
   readonly until?: ClusterTime;
   /** For a backoff: the step has asked for a later try, and has not failed. */
   readonly isPostponed?: true;
+  /** For an aborted step: a retry has discarded its value. */
+  readonly isWithdrawn?: true;
   /** For children: the workflow whose members they are. */
   readonly workflowId?: TaskId;
   /** For a wait: the index of its `end`, unless it is open. */

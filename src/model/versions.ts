@@ -54,6 +54,8 @@ export const FIRST_VERSION: ClusterVersion = {
  * and the fields of the tables in `Versions`, have their versions there instead.
  */
 export const RULES = {
+  /** A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts). */
+  abortedSteps: { since: 6 },
   /** The worker of an agent takes its node's name from any other token (commands/node-owners.ts). */
   agentsOwnTheirNodes: { since: 4 },
   /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
@@ -64,6 +66,8 @@ export const RULES = {
   backupStore: { since: 5 },
   /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
   batchCountsPacks: { since: 3 },
+  /** A task remembers the `callerId` of its submit, and whether others have joined (creators.ts). */
+  callerIds: { since: 6 },
   /** A cancel can apply only if its task has not started, which marks a prefetched task. */
   cancelUnlessStarted: { since: 5 },
   /** A changed dump command replaces a running backup, and makes a new backup due. */

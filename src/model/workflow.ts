@@ -1,3 +1,4 @@
+import type { AbortedStepsChoice } from './history.js';
 import type { TaskId } from './ids.js';
 import {
   type ArrayRange,
@@ -199,6 +200,7 @@ export interface WorkflowRetry {
   readonly selects: 'none' | 'failed' | 'all';
   /** As in the command `retry`. */
   readonly dependents: boolean;
+  readonly abortedSteps?: AbortedStepsChoice;
   /** The members with a higher queuedSeq were reopened by it. They do not start until it is over. */
   readonly afterSeq: number;
   /** The index of the member that it visits next. */

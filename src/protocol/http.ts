@@ -1,5 +1,6 @@
 import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
+import { ABORTED_STEPS_CHOICES } from '../model/history.js';
 import { NODE_ORDERS } from '../model/node-order.js';
 import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';
@@ -131,6 +132,10 @@ const BulkFields = {
   ),
   cursor: Cursor,
 };
+const AbortedSteps = Type.Enum(ABORTED_STEPS_CHOICES, {
+  description:
+    'Whether to repeat or to keep the steps that returned after a cancel had aborted their signal. Without this choice, a task with such a step is not retried',
+});
 const CancelFields = {
   force: Type.Optional(Type.Boolean()),
   reason: Type.Optional(Type.String({ maxLength: 1024 })),
@@ -143,7 +148,7 @@ const CancelFields = {
 const ROWS = {
   submitTask: {
     query: Query({ wait: Duration('wait', 'How long to wait for the result') }),
-    body: tasks.TaskRequestSchema,
+    body: tasks.SubmitRequestSchema,
     response: tasks.SubmitResultSchema,
   },
   submitTasks: {
@@ -153,7 +158,7 @@ const ROWS = {
         'How long to wait for the results. As soon as one task has ended, the response waits at most 20 ms more for the other tasks',
       ),
     }),
-    body: Type.Array(tasks.TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
+    body: Type.Array(tasks.SubmitRequestSchema, { minItems: 1, maxItems: 10_000 }),
     response: Type.Object({ results: Type.Array(tasks.SubmitResultSchema) }),
   },
   listTasks: {
@@ -185,7 +190,18 @@ const ROWS = {
     body: waits.WaitsBodySchema,
     response: waits.WaitsResponseSchema,
   },
-  cancelTask: { body: Closed(CancelFields), response: tasks.TaskViewSchema },
+  cancelTask: {
+    body: Closed({
+      ...CancelFields,
+      unlessJoined: Type.Optional(
+        Type.Boolean({
+          description:
+            'Leaves the task unchanged if it was submitted with a `callerId`, and another caller has since submitted the same id or unique key',
+        }),
+      ),
+    }),
+    response: tasks.TaskViewSchema,
+  },
   cancelTasks: {
     body: Closed({ ...BulkFields, ...CancelFields }),
     response: tasks.BulkProgressSchema,
@@ -198,6 +214,7 @@ const ROWS = {
           description: 'Also retries the tasks that ended because of the selected tasks',
         }),
       ),
+      abortedSteps: Type.Optional(AbortedSteps),
       fresh: Type.Optional(
         Type.Boolean({
           description:
@@ -213,6 +230,7 @@ const ROWS = {
         description:
           'Whether the tasks that ended because of this task are only reported, or are retried too. Default: report',
       }),
+      abortedSteps: AbortedSteps,
       checkpoints: Type.Enum(['keep', 'drop'], {
         description:
           'With `drop`, a handler starts from the beginning, so its side effects will happen again. Default: keep',

@@ -9,7 +9,10 @@ import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import type { Browser, Page } from 'playwright-core';
 import { createHttpTransport } from '../../src/client/http-call.js';
+import { QuorateClient } from '../../src/client/quorate-client.js';
 import { readConsoleKey } from '../../src/manager/keys/console.js';
+import { silentLogger } from '../../src/shared/logger.js';
+import { Worker } from '../../src/worker/worker.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
@@ -172,6 +175,50 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
   await page.getByText('It is empty.').waitFor();
   t.match(await client.getTask(id), { state: 'pending', attempts: [{ outcome: 'released' }] });
   t.same(wrong, []);
+});
+
+t.test('a retry asks whether to repeat or to keep an aborted step', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+  const cluster = await InProcessCluster.open(t, 1);
+  const managers = [cluster.addressOf(1)];
+  const client = cluster.closing(new QuorateClient({ managers }));
+  const begun = new Set<string>();
+  const worker = new Worker({
+    managers,
+    dataDir: join(cluster.root, 'worker'),
+    logger: silentLogger,
+    handlers: {
+      ask: (_, { step, taskId }) =>
+        step('answer', async ({ signal }) => {
+          if (begun.has(taskId)) return 'whole';
+          begun.add(taskId);
+          await once(signal, 'abort');
+          return 'half';
+        }),
+    },
+  });
+  await cluster.closing(worker).start();
+
+  for (const [name, value] of [
+    ['Repeat aborted steps', 'whole'],
+    ['Keep their values', 'half'],
+  ] as const) {
+    const { id } = await client.submit('ask');
+    await waitFor('the step', () => begun.has(id));
+    await client.cancel(id);
+    await client.waitFor(id);
+
+    const { page } = await openPage(browser, `${managers[0]}/tasks/${id}`);
+    await page.getByText('may be incomplete').waitFor();
+    await page.getByRole('button', { name: 'Retry', exact: true }).click();
+    await page.getByRole('button', { name }).waitFor();
+    await screenshot(page, 'aborted-step');
+    await page.getByRole('button', { name }).click();
+
+    await page.locator('.title .state', { hasText: 'succeeded' }).waitFor();
+    t.equal((await client.getTask(id)).result?.value, value);
+  }
 });
 
 const NODES = 5000;

@@ -123,7 +123,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   retryRejected: [
     'api',
-    'The task cannot run again now. For example, its workflow was deleted or is being cancelled, or the task belongs to a service',
+    'The task cannot run again now. For example, its workflow was deleted or is being cancelled, the task belongs to a service, or you must choose whether to repeat a step that a cancel has aborted',
     'The message gives the exact reason, and says what to do',
   ],
   taskConflict: [

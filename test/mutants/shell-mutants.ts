@@ -594,11 +594,8 @@ const worker: readonly Mutant[] = [
     'unanswered-end-lost',
     'the end of an attempt is not reported again after a lost response',
     'src/worker/task/reports.ts',
-    `if (
-        isOutcome(item)
-          ? this.#outcomes.get(item.epoch) === entry
-          : `,
-    'if (isOutcome(item) ? false : ',
+    'return this.#outcomes.get(epoch) !== entry;',
+    'return true;',
     unit('outbox: keeps the latest item per attempt'),
   ),
 ];

@@ -11,7 +11,7 @@ export const STEPS: readonly Mutant[] = [
     'retry-forgets-steps',
     'a retry runs the stored steps again',
     `${HISTORY}/reopen.ts`,
-    '  return withdrawn.length + waits.length;',
+    '  return withdrawn.length + repeated.length + waits.length;',
     '  dropHistory(context, task);\n  return 0;',
     unit("a plain retry reopens a child's failed step"),
   ),

@@ -1,20 +1,31 @@
-import type { Command } from 'commander';
+import { type Command, Option } from 'commander';
+import {
+  ABORTED_STEPS_CHOICES,
+  ABORTED_STEPS_FLAG,
+  type AbortedStepsChoice,
+} from '../../model/history.js';
 import { colorizeState, printStderr } from '../../terminal/output.js';
 import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
 
 const MAX_SHOWN = 10;
 
-export const RETRY: TaskAction<SelectionFlags & { dependents?: boolean; fresh?: boolean }> = {
+interface Flags extends SelectionFlags {
+  dependents?: boolean;
+  fresh?: boolean;
+  abortedSteps?: AbortedStepsChoice;
+}
+
+export const RETRY: TaskAction<Flags> = {
   name: 'retry',
   description:
     'Name the tasks, or select them with the flags. Each task gets all of its attempts back. In a workflow, the tasks that depend on a retried task will run again too.',
   states: ['failed', 'cancelled'],
   done: 'tried again',
   example: '--state failed --handler resize --since 2h',
-  actOnAll: (client, filter, { dependents = false, fresh = false }, onProgress) =>
-    client.retryTasks(filter, { dependents, fresh, onProgress }),
-  act: async (client, taskId, { dependents = false, fresh = false }) => {
-    const task = await client.retry(taskId, { dependents, fresh });
+  actOnAll: (client, filter, { dependents = false, fresh = false, abortedSteps }, onProgress) =>
+    client.retryTasks(filter, { dependents, fresh, abortedSteps, onProgress }),
+  act: async (client, taskId, { dependents = false, fresh = false, abortedSteps }) => {
+    const task = await client.retry(taskId, { dependents, fresh, abortedSteps });
     const ids = task.dependents ?? [];
     if (ids.length > 0)
       printStderr(
@@ -34,6 +45,14 @@ export const command = (): Command =>
     .option(
       '--fresh',
       "discard the steps and signals of a handler, so that it starts from the beginning with new idempotency keys. The handler's side effects will happen again",
+    )
+    .addOption(
+      new Option(
+        `${ABORTED_STEPS_FLAG} <choice>`,
+        'repeat or keep the steps that returned after a cancel had aborted their signal. Such a step may have done only part of its work, so its task is not retried without this choice',
+      )
+        .choices(ABORTED_STEPS_CHOICES)
+        .conflicts('fresh'),
     )
     .hook('preAction', (retry) => {
       if (retry.opts()['fresh'] === true)

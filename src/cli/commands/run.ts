@@ -1,7 +1,7 @@
 import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { getSuccessor, isSharedTask } from '../../client/join.js';
+import { type GiveUpOptions, getGiveUpOptions, getSuccessor } from '../../client/join.js';
 import { pause } from '../../client/retry.js';
 import { attemptLimit } from '../../model/attempts.js';
 import { QuorateError } from '../../protocol/errors.js';
@@ -74,8 +74,10 @@ export const command = (): Command =>
       const onSubmitted = (): void => {
         isSubmitted = true;
       };
+      const hasGeneratedId = flags.id === undefined && read?.workflow.id === undefined;
+
       const code = await withClient(flags, (client) =>
-        runTask(client, request, flags, onSubmitted),
+        runTask(client, request, flags, hasGeneratedId, onSubmitted),
       ).catch((error: unknown) => {
         if (
           !(error instanceof QuorateError) ||
@@ -118,6 +120,7 @@ async function runTask(
   client: Client,
   request: ReturnType<typeof buildTaskRequest> | (WorkflowRequest & { id: string }),
   flags: Flags,
+  hasGeneratedId: boolean,
   onSubmitted: () => void,
 ): Promise<number> {
   const report = (line: string): void => {
@@ -127,14 +130,15 @@ async function runTask(
   const interruption = cancelOnSignal(client, request.id, report);
   let id: string = request.id;
   try {
+    const sent = { ...request, callerId: uuidv7() };
     const submitted = await Promise.race([
-      'tasks' in request ? client.workflows.submit(request) : client.submit(request),
+      'tasks' in sent ? client.workflows.submit(sent) : client.submit(sent),
       interruption.aborted,
     ]);
     onSubmitted();
     id = submitted.id;
     report(`${id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
-    interruption.onSubmitted(isSharedTask(request, submitted, flags.id === undefined));
+    interruption.onSubmitted(getGiveUpOptions(request, submitted, hasGeneratedId));
     if ('tasks' in request || request.array !== undefined) {
       const isQuiet = flags.quiet === true || flags.json === true;
       const logs = flags.json === true ? undefined : {};
@@ -195,8 +199,8 @@ interface Interruption {
   readonly signal: AbortSignal;
   /** Rejects when `signal` is aborted. */
   readonly aborted: Promise<never>;
-  /** Call it when the task is submitted. A shared task is left running. */
-  onSubmitted(isShared: boolean): void;
+  /** Call it when the task is submitted. With null, a signal leaves the task running. */
+  onSubmitted(giveUp: GiveUpOptions | null): void;
   stop(): void;
 }
 
@@ -212,13 +216,19 @@ function cancelOnSignal(
   const abandoned = new AbortController();
   let isCancelRequested = false;
   let submitted = false;
-  let isShared = false;
+  let giveUp: GiveUpOptions | null = {};
   let done = false;
   let exitTimer: Timer | null = null;
+
   const cancel = (): void => {
-    client.cancel(taskId, 'cancelled from the command line').then(
+    client.cancel(taskId, { reason: 'cancelled from the command line', ...giveUp }).then(
       (task) => {
-        if (!done)
+        if (done) return;
+        const goesOn = giveUp?.unlessJoined && task.finishedAt === null && !task.cancelRequested;
+        if (goesOn) {
+          report(`${taskId} is not cancelled, because another caller has submitted it too`);
+          abandoned.abort();
+        } else
           exitTimer = systemClock.after(task.stopTimeout + CANCEL_EXTRA_MS, () =>
             abandoned.abort(),
           );
@@ -231,10 +241,11 @@ function cancelOnSignal(
       },
     );
   };
+
   const isDuplicate = createDuplicateCheck();
   const onSignal = (signal: NodeJS.Signals): void => {
     if (isDuplicate(signal)) return;
-    if (isCancelRequested || isShared) {
+    if (isCancelRequested || giveUp === null) {
       abandoned.abort();
       return;
     }
@@ -243,6 +254,7 @@ function cancelOnSignal(
     if (submitted) cancel();
   };
   process.on('SIGINT', onSignal).on('SIGTERM', onSignal);
+
   const aborted = new Promise<never>((_, reject) => {
     abandoned.signal.addEventListener('abort', () => reject(abandoned.signal.reason));
   });
@@ -250,10 +262,10 @@ function cancelOnSignal(
   return {
     signal: abandoned.signal,
     aborted,
-    onSubmitted: (shared) => {
+    onSubmitted: (options) => {
       submitted = true;
-      isShared = shared;
-      if (isCancelRequested && isShared) abandoned.abort();
+      giveUp = options;
+      if (isCancelRequested && giveUp === null) abandoned.abort();
       else if (isCancelRequested) cancel();
     },
     stop: () => {

@@ -1,3 +1,4 @@
+import { fromProblem } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type {
   SubmittedWorkflow,
@@ -8,6 +9,7 @@ import type {
 } from '../../protocol/schemas/workflows.js';
 import type { Caller } from '../caller.js';
 import type { AnyRun, WorkflowOf } from '../handler-types.js';
+import { isCallerIdUnknown, withoutCallerId } from '../join.js';
 import type { List } from '../list.js';
 import type { GetTaskOptions } from '../wait.js';
 
@@ -36,8 +38,16 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
    */
   submit(workflow: WorkflowOf<Run> & { readonly id?: string }): Promise<SubmittedWorkflow> {
     return this.#intercept(workflow, (prepared) =>
-      this.#caller.request('submitWorkflow', { body: prepared as unknown as WorkflowRequest }),
+      this.#send(prepared as unknown as WorkflowRequest),
     );
+  }
+
+  async #send(body: WorkflowRequest): Promise<SubmittedWorkflow> {
+    const result = await this.#caller.execute('submitWorkflow', { body });
+    if (result.kind === 'ok') return result.response;
+    if (!isCallerIdUnknown(result.problem)) throw fromProblem(result.problem);
+
+    return this.#caller.request('submitWorkflow', { body: withoutCallerId(body) });
   }
 
   /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */

@@ -93,13 +93,15 @@ const PACKED_TAGS = { submit: 's', report: 'r', assign: 'a' } as const;
 
 function packCommand(command: Command): unknown {
   switch (command.type) {
-    case 'submit':
-      return [
+    case 'submit': {
+      const packed = [
         PACKED_TAGS.submit,
         command.task.id,
         packRun(command.task.run),
         packOptions(command.task),
       ];
+      return command.callerId === undefined ? packed : [...packed, command.callerId];
+    }
     case 'report': {
       const packed = [
         PACKED_TAGS.report,
@@ -128,8 +130,10 @@ function packCommand(command: Command): unknown {
 function unpackCommand(packed: unknown, readInput: () => string): Command {
   if (Array.isArray(packed)) {
     switch (packed[0]) {
-      case PACKED_TAGS.submit:
-        return { type: 'submit', task: unpackSpec(packed, 1, readInput) };
+      case PACKED_TAGS.submit: {
+        const command = { type: 'submit', task: unpackSpec(packed, 1, readInput) } as const;
+        return packed.length > 4 ? { ...command, callerId: packed[4] } : command;
+      }
       case PACKED_TAGS.report:
         return {
           type: 'report',

@@ -1,4 +1,5 @@
 import type { Deadline, Outcome } from '../../model/command.js';
+import type { AbortedStepsChoice } from '../../model/history.js';
 import { scheduleId, type TaskId } from '../../model/ids.js';
 import {
   type LinkState,
@@ -42,7 +43,12 @@ import { readTexts } from '../state/texts.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { findOwnHalt, waitsForRetry } from './halts.js';
-import { dropHistory, findRetryObstacle, reopenHistory } from './history/reopen.js';
+import {
+  dropHistory,
+  findMissingChoice,
+  findRetryObstacle,
+  reopenHistory,
+} from './history/reopen.js';
 import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
 import { recheckJoins } from './member-keys.js';
 import { EDGES_PER_WORK_UNIT, getSearchCost } from './members.js';
@@ -55,6 +61,12 @@ const WORK_PER_RETRY = 4;
 /** The work done so far, to which the checks add theirs. */
 type Cost = { units: number };
 
+/** What a retry does with the steps of a handler. The fields are those of the command `retry`. */
+interface StepChoices {
+  readonly fresh?: boolean | undefined;
+  readonly abortedSteps?: AbortedStepsChoice | undefined;
+}
+
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was
  * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
@@ -66,15 +78,17 @@ export function retryTask(
   context: ApplyContext,
   id: TaskId,
   dependents: boolean,
-  fresh = false,
+  choices: StepChoices = {},
 ): Outcome {
   const { state, index } = context;
+  const { fresh, abortedSteps } = choices;
   const unfinished = state.tasks.get(id);
   // The task is about to end, which would undo the retry.
   if (unfinished?.status.cancelRequested || unfinished?.status.closing)
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
+
   if (unfinished !== undefined) {
     // A repeat of the request finds the task retried, and perhaps with its first checkpoints.
     const isRepeat =
@@ -83,16 +97,17 @@ export function retryTask(
       return rejected(id, 'it is unfinished, and keeps its checkpoints: cancel it first');
     if (state.graph.workflows.get(id)?.record.stop != null)
       return rejected(id, 'it is stopping its tasks: wait until it has finished');
-    retryMembers(context, id, 'failed', dependents);
+    retryMembers(context, id, 'failed', { dependents, abortedSteps });
     endBackoff(context, unfinished);
     return { code: 'ok', revision: index };
   }
+
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
-  const rejection = reopenOnRequest(context, finished, dependents, fresh);
+  const rejection = reopenOnRequest(context, finished, dependents, choices);
   if (rejection !== null) return rejection;
-  retryMembers(context, id, selectMembers(finished), dependents);
+  retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
   return { code: 'ok', revision: index };
 }
 
@@ -109,7 +124,10 @@ function retryMembers(
   { state }: ApplyContext,
   id: TaskId,
   selects: WorkflowRetry['selects'],
-  dependents: boolean,
+  {
+    dependents = false,
+    abortedSteps,
+  }: { readonly dependents?: boolean } & Omit<StepChoices, 'fresh'>,
   next = 0,
 ): void {
   const entry = state.graph.workflows.get(id);
@@ -129,6 +147,7 @@ function retryMembers(
       SELECTIONS.indexOf(selects) > SELECTIONS.indexOf(begun.selects) ? selects : begun.selects,
     dependents: dependents || begun.dependents,
     next: Math.min(next, begun.next),
+    ...(abortedSteps && { abortedSteps }),
   };
   state.graph.update(entry, { retry, notRetried: 0 });
 }
@@ -169,7 +188,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   if (node?.joined && !mustWait && isOutdated)
     changeLinks(context, member as TaskEntry, { joined: undefined });
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
-    retryMembers(context, id, isOutdated ? 'all' : 'failed', retry.dependents);
+    retryMembers(context, id, isOutdated ? 'all' : 'failed', retry);
   if (node === undefined && member !== null) {
     context.packBudget?.addFinished(member);
     const { outcome, isAllowed } = getEnding(member);
@@ -182,9 +201,10 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
           own.links?.parent !== record.id && (state === 'failed' || state === 'cancelled'),
       );
       const retriedSeq = needsGrace ? context.state.finishedSeq : undefined;
-      if (checkRetry(context, member, cost, isOutdated) === null) {
-        cost.units += reopen(context, member, { retriedSeq, keepsFollowers }, isOutdated);
-        retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry.dependents);
+      const choices = { fresh: isOutdated, abortedSteps: retry.abortedSteps };
+      if (checkRetry(context, member, cost, choices) === null) {
+        cost.units += reopen(context, member, { retriedSeq, keepsFollowers }, choices);
+        retryMembers(context, id, isOutdated ? 'all' : selectMembers(member), retry);
       } else notRetried++;
     }
     if (!tasks.has(id)) holdFollowers(context, member, dependencies, cost);
@@ -213,35 +233,34 @@ function reopenOnRequest(
   context: ApplyContext,
   task: Task,
   dependents: boolean,
-  fresh = false,
+  choices: StepChoices = {},
 ): Outcome | null {
   const { state } = context;
   const rejection =
     checkKey(state, task) ??
     checkOverlap(state, task) ??
-    checkRetry(context, task, { units: 0 }, fresh) ??
+    checkRetry(context, task, { units: 0 }, choices) ??
     reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
   const parent = task.own.links?.parent;
   const { names, failFast } = (parent && state.graph.workflows.get(parent)?.spec) || {};
   // What failFast has cancelled has ended because of the task too, wherever it is in the graph.
-  if (parent && failFast && dependents) retryMembers(context, parent, 'failed', false);
+  if (parent && failFast && dependents) retryMembers(context, parent, 'failed', choices);
   else if (parent && names)
-    retryMembers(
-      context,
-      parent,
-      'none',
-      false,
-      names.indexOf(task.id.slice(parent.length + 1)) + 1,
-    );
+    retryMembers(context, parent, 'none', {}, names.indexOf(task.id.slice(parent.length + 1)) + 1);
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
-  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, fresh);
+  reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, choices);
   if (state.graph.targets.has(task.id)) recheckJoins(context, task.id);
   return null;
 }
 
 /** Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work units. */
-function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh: boolean): number {
+function reopen(
+  context: ApplyContext,
+  finished: Task,
+  changes: LinkState,
+  { fresh, abortedSteps }: StepChoices,
+): number {
   const { state } = context;
   const { epoch, attempts, original, history, generation } = finished.status;
   const { links } = finished.own;
@@ -265,7 +284,7 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
   });
   const task = state.tasks.get(finished.id) as TaskEntry;
   if (fresh) dropHistory(context, task);
-  return reopenHistory(context, task);
+  return reopenHistory(context, task, abortedSteps);
 }
 
 /**
@@ -274,7 +293,9 @@ function reopen(context: ApplyContext, finished: Task, changes: LinkState, fresh
  */
 export function retryChildren(context: ApplyContext, task: TaskEntry): void {
   const { histories, tasks } = context.state;
+  const abortedSteps = task.status.history?.abortedSteps ?? undefined;
   changeHeader(context, task, { retriesChildren: false });
+
   for (const wait of histories.listWaits(task.id)) {
     const { workflowId: id } = wait;
     if (id === null) continue;
@@ -282,7 +303,8 @@ export function retryChildren(context: ApplyContext, task: TaskEntry): void {
     if (workflow !== null && workflow.status.state !== 'succeeded' && !isCancelled(task, wait)) {
       // Unlike `retryTask`, this also reopens a workflow that is kept only for its owner.
       if (!tasks.has(id)) reopenOnRequest(context, workflow, false);
-      if (!tasks.get(id)?.status.cancelRequested) retryMembers(context, id, 'failed', false);
+      if (!tasks.get(id)?.status.cancelRequested)
+        retryMembers(context, id, 'failed', { abortedSteps });
     }
     if (workflow === null || !tasks.has(id)) endChildren(context, id, workflow);
   }
@@ -439,7 +461,7 @@ function checkRetry(
   context: ApplyContext,
   finished: Task,
   cost: Cost,
-  fresh: boolean,
+  { fresh, abortedSteps }: StepChoices,
 ): Outcome | null {
   const { state } = context;
   const { id } = finished;
@@ -461,8 +483,10 @@ function checkRetry(
     return rejected(id, `after disk damage, ${error.message}: submit a new task`);
   if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
     return rejected(id, 'its children are still being cancelled: wait for their end');
+
   const obstacle = fresh ? null : findRetryObstacle(context, finished);
   if (obstacle !== null) return rejected(id, obstacle);
+
   const retried = withStatus(withCorrection(state, finished), {
     state: 'pending',
     finishedAt: null,
@@ -474,6 +498,10 @@ function checkRetry(
       taskId: id,
       deadline: nextDeadline(retried)?.deadline as Deadline,
     };
+
+  const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
+  if (missingChoice !== null) return rejected(id, missingChoice);
+
   const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
   // The tasks behind a halt may have filled the queue, and only this retry lets them run.
   const needsRoom = kind === 'job' && findOwnHalt(state, id) === undefined;

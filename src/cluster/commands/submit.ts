@@ -2,6 +2,7 @@ import type { Outcome } from '../../model/command.js';
 import { type FullSpec, TIME_OPTION_NAMES, TIME_OPTIONS } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { createTask, withOptions } from '../../model/spec.js';
+import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
@@ -13,6 +14,7 @@ import { droppableBytes, specBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
 import { checkQueueShare, checkTaskSpace } from '../state/usage.js';
+import { recordCaller } from './creators.js';
 import { planLinkedTasks } from './links.js';
 import { digestSpec } from './purge.js';
 import { withDefaultsOf, withQueueDefaults } from './queue-defaults.js';
@@ -21,7 +23,13 @@ import { addTask } from './tasks.js';
 import { addInPlaceOf, checkRival, findRival } from './unique-keys.js';
 import { expandIfOrdered } from './workflows.js';
 
-export function submit(context: ApplyContext, requested: FullSpec): Outcome {
+export function submit(context: ApplyContext, requested: FullSpec, callerId?: string): Outcome {
+  const outcome = findOrAdd(context, requested);
+  if (hasRule(context.state, 'callerIds')) recordCaller(context, outcome, callerId);
+  return outcome;
+}
+
+function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
   const { state, index } = context;
   const spec = withQueueDefaults(state.queues, requested);
   const unfinished = state.tasks.get(spec.id);

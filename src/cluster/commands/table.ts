@@ -21,6 +21,7 @@ import { assign } from './assignments.js';
 import { deleteBackup, recordBackup, setBackupStore } from './backups.js';
 import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
 import { setClock } from './clock.js';
+import { isJoined } from './creators.js';
 import { resumeAfter } from './halts.js';
 import { signal, wake } from './history/signals.js';
 import { applyManifest } from './manifest.js';
@@ -102,22 +103,25 @@ const COMMANDS: {
     (Type extends EventAction ? { readonly silent?: never } : { readonly silent: true });
 } = {
   submit: {
-    apply: (context, command) => submit(context, command.task),
+    apply: (context, command) => submit(context, command.task, command.callerId),
     subject: (command) => task({ taskId: command.task.id }),
     actor: (command) => command.task.options.submittedBy || ANONYMOUS_ACTOR,
     grows: true,
   },
   cancel: {
-    apply: (context, { taskId, reason, force, unlessStarted }) =>
-      unlessStarted && hasRule(context.state, 'cancelUnlessStarted')
-        ? cancelUnlessStarted(context, taskId, reason)
-        : cancel(context, taskId, reason, force),
+    apply(context, { taskId, reason, force, unlessStarted, unlessJoined }) {
+      if (unlessJoined && isJoined(context.state, taskId))
+        return { code: 'stale', reason: `another caller has joined task ${taskId}` };
+      if (unlessStarted && hasRule(context.state, 'cancelUnlessStarted'))
+        return cancelUnlessStarted(context, taskId, reason);
+      return cancel(context, taskId, reason, force);
+    },
     subject: task,
     permit: checkTask,
   },
   retry: {
-    apply: (context, { taskId, dependents, fresh }) =>
-      retryTask(context, taskId, dependents === true, fresh === true),
+    apply: (context, { taskId, dependents, fresh, abortedSteps }) =>
+      retryTask(context, taskId, dependents === true, { fresh, abortedSteps }),
     subject: task,
     permit: checkTask,
     grows: true,

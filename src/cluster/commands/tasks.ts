@@ -629,6 +629,7 @@ export function finishTask(
     finishedSeq: ++state.finishedSeq,
     nodeId,
     closing: null,
+    creator: null,
     undoReason: null,
     begunPlace: 0,
     logs: state.attemptLogs.take(task.id),

@@ -18,6 +18,7 @@ interface Row {
   readonly workflowId?: string | undefined;
   readonly tries?: number | undefined;
   readonly elapsedMs?: number | undefined;
+  readonly wasAborted?: boolean | undefined;
   readonly error?: string | undefined;
   readonly payload?: SerializedValue | undefined;
 }
@@ -59,9 +60,12 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
 
 /** A wait and its end are one row. Returns null for the entries that only a replay needs. */
 function entryRow(reader: Reader, header: HistoryHeader, index: number): Row | null {
-  const { entry, at, until, workflowId, end } = readEntry(reader, header, index);
-  const { kind, name, tries, elapsedMs, error, payload } = entry;
-  if (kind === 'step') return { kind, name, at, endedAt: at, tries, elapsedMs, payload };
+  const { entry, at, until, workflowId, end, isWithdrawn } = readEntry(reader, header, index);
+  if (isWithdrawn) return null;
+
+  const { kind, name, tries, elapsedMs, error, payload, wasAborted } = entry;
+  if (kind === 'step')
+    return { kind, name, at, endedAt: at, tries, elapsedMs, payload, wasAborted };
   if (kind === 'failure' || kind === 'cancel')
     return { kind, name, at, endedAt: at, tries, elapsedMs, error };
   if (!isWait(kind)) return null;
@@ -96,6 +100,7 @@ function toView({ state }: Reader, row: Row) {
     elapsedMs,
     error,
     value: null,
+    ...(row.wasAborted && { wasAborted: true }),
     ...(payload !== undefined && { payload }),
   };
 }

@@ -104,6 +104,7 @@ const {
   begunPlace: _begunPlace,
   inProgress: _inProgress,
   closing: _closing,
+  creator: _creator,
   undoReason: _undoReason,
   logs: _logs,
   debouncedSince: _debouncedSince,

@@ -264,6 +264,8 @@ export function statusBytes(status: TaskStatus): number {
   if (status.preemption !== null) bytes += valueBytes(status.preemption);
   if (status.history?.stream) bytes += STREAM_BYTES;
   if (status.history?.onceSteps) bytes += valueBytes(status.history.onceSteps);
+  if (status.history?.abortedChildren) bytes += valueBytes(status.history.abortedChildren);
+  if (status.creator !== null) bytes += valueBytes(status.creator);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
   if (status.closing !== null && result !== null)
     bytes +=

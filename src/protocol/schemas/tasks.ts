@@ -122,6 +122,20 @@ export const TaskRequestSchema = Closed({
  */
 export type TaskRequest = Static<typeof TaskRequestSchema>;
 
+export const CallerId = Type.Optional({
+  ...Id,
+  description:
+    'A random id that stays the same when you repeat this request. Send it if you may later cancel the task with `unlessJoined`. Any submit with another `callerId`, or with none, joins the task',
+} as typeof Id);
+export const IsCreator = Type.Optional(
+  Type.Boolean({
+    description:
+      "True if the task is unfinished, and was created with this request's `callerId`. Absent otherwise, and before cluster version 6",
+  }),
+);
+export const SubmitRequestSchema = Closed({ ...TaskRequestSchema.properties, callerId: CallerId });
+export type SubmitRequest = Static<typeof SubmitRequestSchema>;
+
 export const TaskUpdateSchema = Closed({
   priority: Type.Optional(Type.Unsafe<number>(TASK_ROWS.priority.schema)),
   runAt: Type.Optional(
@@ -236,6 +250,7 @@ export const SubmitResultSchema = Type.Object({
   id: Type.String(),
   state: Type.Union([TaskStateSchema, Type.Null()]),
   existing: Type.Boolean(),
+  isCreator: IsCreator,
   revision: Type.Integer(),
   error: Nullable(
     Type.Object({ code: Type.String(), detail: Type.String(), ...FieldProblemFields }),
@@ -449,6 +464,12 @@ const CheckpointViewSchema = Type.Object({
   elapsedMs: Type.Integer({
     description: 'For a step, how long its body ran before `createdAt`. For other kinds, this is 0',
   }),
+  wasAborted: Type.Optional(
+    Type.Boolean({
+      description:
+        'True for a step that returned after a cancel had aborted its signal, so that its value may be incomplete',
+    }),
+  ),
   error: Nullable(Type.String({ description: 'Why a step, a wait or the children have failed' })),
   value: Type.Unknown(),
   ...PAYLOAD_FIELDS,

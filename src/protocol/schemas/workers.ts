@@ -176,6 +176,7 @@ const ENTRY_FIELDS = {
   totalDelay: Type.Optional(Type.Integer({ minimum: 0, maximum: MAX_WAIT_MS })),
   fingerprint: Type.Optional(Type.String({ maxLength: 128 })),
   nonCancellable: Type.Optional(Type.Boolean()),
+  wasAborted: Type.Optional(Type.Boolean()),
 };
 const ValuesSchema = Type.Array(
   Type.Object({ name: CheckpointName, payload: PayloadSchema, seen: HistoryIndex }),

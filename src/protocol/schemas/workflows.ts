@@ -5,9 +5,11 @@ import { MAX_WORKFLOW_TASKS, MEMBER_STATES } from '../../model/workflow.js';
 import { Closed, Id, Labels, Nullable } from './common.js';
 import { PAYLOAD_FIELDS } from './run.js';
 import {
+  CallerId,
   DependencyViewSchema,
   DependsOn,
   ErrorChainSchema,
+  IsCreator,
   ParameterMap,
   ParameterValue,
   TaskRequestSchema,
@@ -47,6 +49,7 @@ export type WorkflowDefinition = Static<typeof WorkflowDefinitionSchema>;
 export const WorkflowRequestSchema = Closed({
   id: Type.Optional(Id),
   ...WorkflowDefinitionSchema.properties,
+  callerId: CallerId,
 });
 export type WorkflowRequest = Static<typeof WorkflowRequestSchema>;
 
@@ -119,6 +122,7 @@ export const SubmittedWorkflowSchema = Type.Object({
   existing: Type.Boolean({
     description: 'Whether the workflow had already been submitted before this request',
   }),
+  isCreator: IsCreator,
 });
 /** A workflow after its submit. `existing` means that it was submitted before. */
 export type SubmittedWorkflow = Static<typeof SubmittedWorkflowSchema>;

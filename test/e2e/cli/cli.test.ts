@@ -223,6 +223,30 @@ t.test('the CLI commands', async (t) => {
     },
   );
 
+  await t.test('run: Ctrl-C leaves a task that another caller has joined', async (t) => {
+    const file = join(temporary(t), 'joined.json');
+    const tasks = [{ id: 'only', run: { type: 'handler', name: 'nowhere' } }];
+    writeFileSync(file, JSON.stringify({ id: 'joined-flow', tasks }));
+
+    for (const [id, ...args] of [
+      ['joined', '--id', 'joined', '--handler', 'nowhere'],
+      ['joined-flow', '--file', file],
+    ] as const) {
+      const startRun = async () => {
+        const call = cluster.startCli('run', ...args);
+        await waitFor('the submit', () => /submitted/.test(call.stderr()), call.stderr);
+        return call;
+      };
+
+      for (const call of [await startRun(), await startRun()]) {
+        call.process.kill('SIGINT');
+        t.match(await within('run to exit', call), { code: 130, stderr: /left before/ });
+        t.equal((await cluster.client.getTask(id)).state, 'pending');
+      }
+      await cluster.client.cancel(id);
+    }
+  });
+
   await t.test('run: a handler that no worker has is named', async (t) => {
     const call = cluster.startCli('run', '--handler', 'ecko');
     await waitFor(

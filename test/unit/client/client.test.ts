@@ -5,7 +5,7 @@ import { Managers } from '../../../src/client/managers.js';
 import { RETRYABLE_CODES } from '../../../src/client/retry.js';
 import { estimateBytes, SubmitBatcher, withPayload } from '../../../src/client/submit-batcher.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
-import { problem } from '../../../src/protocol/errors.js';
+import { errorToProblem, fieldError, problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { decodeValue } from '../../../src/shared/payload.js';
 import t from '../../exact-tap.js';
@@ -890,4 +890,21 @@ t.test('a submit that may have arrived is repeated only within the retry window'
     await clock.advance(10_000);
     t.same([submit.done, submit.error?.code], [true, code]);
   }
+});
+
+t.test('a caller who gives up still cancels at managers that know no callerId', async (t) => {
+  const { clock, cluster, client } = setUp();
+  cluster.intercept = ({ input }) => {
+    const [field] = /callerId|unlessJoined/.exec(JSON.stringify(input.body)) ?? [];
+    if (field === undefined) return null;
+    return { kind: 'rejected', problem: errorToProblem(fieldError([0, field], 'unknown field')) };
+  };
+  const controller = new AbortController();
+  const running = outcome(client.run('work', null, { id: 'a', signal: controller.signal }));
+
+  await clock.until(() => cluster.tasks.has('a'), 'the task is submitted', 5000);
+  controller.abort();
+  await clock.until(() => running.done, 'the run has ended', 5000);
+
+  t.equal(cluster.tasks.get('a')?.state, 'cancelled');
 });

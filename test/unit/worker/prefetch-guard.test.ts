@@ -1,6 +1,9 @@
 /** What the connection thread does for a main thread that is blocked. */
 import { PrefetchGuard } from '../../../src/worker/connection/prefetch-guard.js';
 import { PrefetchClaims } from '../../../src/worker/shared/prefetch-claims.js';
+import type { Attempt } from '../../../src/worker/task/attempt.js';
+import { PrefetchedAttempts } from '../../../src/worker/task/prefetched.js';
+import { Outbox } from '../../../src/worker/task/reports.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 
@@ -42,4 +45,28 @@ t.test('it reports only the results that the main thread has not sent', async (t
   guard.keep([{ taskId: 'b', epoch: 2, state: 'succeeded' }]);
   await clock.advance(1000);
   t.same(reported, ['2 succeeded']);
+});
+
+t.test('the connection thread gets the last progress together with a success', async (t) => {
+  const outbox = new Outbox();
+  const handedOver: unknown[] = [];
+  const prefetched = new PrefetchedAttempts({
+    clock: new ManualClock(),
+    outbox,
+    getConnection: () => ({ claimPrefetched: (_, unsent) => handedOver.push(...unsent) > 0 }),
+    countFreeSlots: () => 0,
+    admit() {},
+    handBack() {},
+  });
+  const run = { type: 'handler', name: 'work' };
+  const createAttempt = (epoch: number) =>
+    ({ assignment: { epoch, run }, history: null, startedAt: 0 }) as Attempt;
+  const next = createAttempt(2);
+
+  prefetched.add(next);
+  outbox.running('a', 1, { fraction: 1, message: null });
+  prefetched.onOutcome(createAttempt(1), { taskId: 'a', epoch: 1, state: 'succeeded' }, 0);
+  prefetched.claim(next);
+
+  t.match(handedOver, [{ progress: { fraction: 1 } }, { state: 'succeeded' }]);
 });

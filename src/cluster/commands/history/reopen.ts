@@ -1,13 +1,14 @@
-import type { HistoryEntry } from '../../../model/history.js';
+import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import { getCause } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
-import { changeTask } from '../../state/change-task.js';
+import { changeTask, findEnded } from '../../state/change-task.js';
 import { findRemains } from '../../state/finished.js';
 import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
+import { describeAbortedSteps, listAbortedSteps, withdrawStep } from './aborted-steps.js';
 import { deliver, openWait } from './waits.js';
 
 /* What a manual retry does to a history: docs/internals/history.md#retries. */
@@ -33,7 +34,8 @@ const MAX_CHECKED_DEPTH = 16;
 
 /**
  * `withdrawn` has the errors after which the handler has begun no step or children, oldest first.
- * `lastError` is the index of the newest error before those, or -1.
+ * `lastError` is the index of the newest error before those, or -1. `cancelIndex` is the index of the
+ * cancel, if the cancel is withdrawn.
  */
 function findErrors(context: ApplyContext, header: HistoryHeader) {
   const errors: StoredError[] = [];
@@ -46,7 +48,8 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
   }
   const isCancelled = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
   const withdrawn = errors.reverse().filter(({ code }) => !isCancelled || code !== 'cancelled');
-  return { withdrawn, lastError, isCancelled };
+  const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
+  return { withdrawn, lastError, isCancelled, cancelIndex };
 }
 
 /** The reason as a clause about the task, followed by advice. */
@@ -88,19 +91,44 @@ export function findRetryObstacle(
   return `its handler has begun other work after ${what}, so it would only fail again. ${advice}`;
 }
 
+/** Why a retry of this finished task must say what happens to aborted steps, or null. */
+export function findMissingChoice(context: ApplyContext, task: Task): RetryRefusal | null {
+  const childIds = task.status.history?.abortedChildren ?? [];
+  const children = childIds.flatMap((id) => findEnded(context, id) ?? []);
+
+  for (const { id, status } of [task, ...children]) {
+    if (status.history === null) continue;
+    const { cancelIndex } = findErrors(context, status.history);
+    const steps = listAbortedSteps(context, status.history, cancelIndex);
+    if (steps.length > 0) return describeAbortedSteps(steps, id, task.id);
+  }
+  return null;
+}
+
 /**
  * Withdraws the errors on which the handler has not acted, and opens the waits of a retried task
  * again. A sleep keeps its date, the timeout of a signal begins anew, and a backoff is over.
  * Returns the number of entries that it has visited.
  */
-export function reopenHistory(context: ApplyContext, task: TaskEntry): number {
+export function reopenHistory(
+  context: ApplyContext,
+  task: TaskEntry,
+  choice?: AbortedStepsChoice,
+): number {
   const header = task.status.history;
   if (header === null) return 0;
   const { nowMs } = context.state;
-  const { withdrawn, lastError, isCancelled } = findErrors(context, header);
+
+  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   changeHeader(context, task, { lastError, isCancelled, lostBefore: 0 });
   for (const { index } of withdrawn)
     deliver(context, task, { kind: 'reopen', name: '', ref: index });
+
+  const repeated = choice === 'repeat' ? listAbortedSteps(context, header, cancelIndex) : [];
+  for (const step of repeated) withdrawStep(context, task, step);
+  // The children are retried later, when the task runs again.
+  if (header.abortedChildren) changeHeader(context, task, { abortedSteps: choice ?? null });
+
   const parked = findRow(context, header, 'parked', '') ?? [];
   if (parked.length > 0) putRow(context, task, 'parked', '', []);
   const waits = [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);
@@ -113,7 +141,7 @@ export function reopenHistory(context: ApplyContext, task: TaskEntry): number {
     putEntry(context, header, index, record);
     openWait(context, task, index, record);
   }
-  return withdrawn.length + waits.length;
+  return withdrawn.length + repeated.length + waits.length;
 }
 
 /** Forgets the steps, checkpoints, signals and stream of a task. If it had begun, its steps get new keys. */

@@ -23,6 +23,7 @@ import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../sta
 import { beginsOnceStep, PREEMPTED, recordSavedWork } from '../preemption.js';
 import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
 import { countStepTry, isPostponement } from '../tries.js';
+import { noteAbortedChild } from './aborted-steps.js';
 import { submitChildren } from './children.js';
 import { continueAsNew } from './continue.js';
 import { fitsHistory, hasRoomForWaits, mayBegin, mayWrite } from './limits.js';
@@ -150,6 +151,8 @@ function storeEntry(
   const isMarked = isPostponed && hasRule(context.state, 'postponedStepsMarked');
   const record: EntryRecord = { entry, at, ...end, ...(isMarked && { isPostponed }) };
   append(context, task, record);
+  if (entry.wasAborted) noteAbortedChild(context, task);
+
   if (kind === 'begin' || kind === 'children')
     changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
   else if (kind === 'step' || kind === 'failure') {

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/history.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
@@ -29,8 +30,11 @@ export function TaskButtons({
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
   const force = task.finishedAt === null && task.stuckAt > 0;
-  const retry = async (): Promise<void> =>
-    setDependents((await callApi('retryTask', { params: { id } })).dependents?.length ?? 0);
+  const retry = async (abortedSteps?: AbortedStepsChoice): Promise<void> => {
+    const query = abortedSteps === undefined ? {} : { abortedSteps };
+    setDependents((await callApi('retryTask', { params: { id }, query })).dependents?.length ?? 0);
+  };
+  const needsChoice = act.error?.includes(ABORTED_STEPS_FLAG) === true;
   const retryDependents = async (): Promise<void> => {
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
@@ -68,6 +72,16 @@ export function TaskButtons({
         )}
       </div>
       <ErrorMessage error={act.error} />
+      {needsChoice && (
+        <p class="task-notice">
+          <button type="button" onClick={() => act.run(() => retry('repeat'))}>
+            Repeat aborted steps
+          </button>{' '}
+          <button type="button" onClick={() => act.run(() => retry('keep'))}>
+            Keep their values
+          </button>
+        </p>
+      )}
       {dependents > 0 && (
         <p role="status" class="task-notice">
           {pluralize(dependents, 'other task')} had ended because of this one.{' '}

@@ -41,7 +41,7 @@ export function toStepRow(
 }
 
 function summarize(
-  { kind, tries, elapsedMs }: CheckpointView,
+  { kind, tries, elapsedMs, wasAborted }: CheckpointView,
   waited: string,
   isOpen: boolean,
 ): string {
@@ -50,6 +50,7 @@ function summarize(
   const verb = isOpen ? 'has waited' : 'waited';
   switch (kind) {
     case 'step':
+      if (wasAborted) return `${which}was aborted after ${took}, and may be incomplete`;
       return `${which}succeeded in ${took}`;
     case 'failure':
       return `${which}failed in ${took}`;

@@ -60,3 +60,10 @@ export function requireFieldRule(
   const reason = formatTooEarly({ option: subject, version: RULES[rule].since }, state.version);
   throw fieldError(path, reason, 'body', 'upgradeUnfinished');
 }
+
+/** Throws while managers of the previous release, which would ignore the choice, may apply the log. */
+export function requireAbortedSteps(state: { readonly version: ClusterVersion }): void {
+  if (hasRule(state, 'abortedSteps')) return;
+  const gate = { option: 'abortedSteps', version: RULES.abortedSteps.since };
+  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
+}

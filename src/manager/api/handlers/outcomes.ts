@@ -1,8 +1,10 @@
 import { sameJson } from '../../../cluster/codec/json.js';
+import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
+import { isFirstToJoin } from '../../../cluster/commands/creators.js';
 import { findTask } from '../../../cluster/queries/views.js';
-import type { Command, Outcome, Success } from '../../../model/command.js';
+import type { Command, CommandOf, Outcome, Success } from '../../../model/command.js';
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
-import type { FullSpec, Json } from '../../../model/model.js';
+import type { Json } from '../../../model/model.js';
 import { readValue, type StoredValue } from '../../../model/payload.js';
 import { getRestrictions } from '../../../model/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -66,15 +68,19 @@ export const unexpected = (outcome: Outcome | undefined): QuorateError =>
  */
 export async function resolveConflict(
   replica: Replica,
-  { id, input }: FullSpec,
+  command: CommandOf<'submit'>,
   conflict: Extract<Outcome, { code: 'taskConflict' }>,
   budget = new ExpansionBudget(),
 ): Promise<Outcome> {
+  const { id, input } = command.task;
   const revision = conflict.otherInputAt;
   if (revision === undefined) return conflict;
+
   await replica.work.resume('submit');
   if (replica.isReplacing) await replica.read();
   const task = findTask(replica.state, id, replica.finished);
+  if (task === null || task.submitted.revision !== revision) return conflict;
+
   const { isSpent } = budget;
   /** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
   const toValue = (stored: StoredValue): Json => {
@@ -83,8 +89,14 @@ export async function resolveConflict(
     budget.decode(holder);
     return holder as Json;
   };
-  return task?.submitted.revision === revision &&
-    sameJson(toValue(replica.readTexts(task).input), toValue(input))
-    ? { code: 'existing', taskId: id, state: task.status.state, revision }
-    : conflict;
+  const storedInput = replica.readTexts(task).input;
+  if (!sameJson(toValue(storedInput), toValue(input))) return conflict;
+  if (!isFirstToJoin(replica.state, id, command.callerId))
+    return { code: 'existing', taskId: id, state: task.status.state, revision };
+
+  // The state must record that this caller has joined, so submit again with the stored bytes.
+  const sameBytes = toStoredValue(readValue(storedInput, replica.readPayload));
+  const repeated = { ...command, task: { ...command.task, input: sameBytes } };
+  const [outcome] = await replica.propose([repeated], COMMAND_BYTES + recordBytes(sameBytes));
+  return outcome ?? conflict;
 }

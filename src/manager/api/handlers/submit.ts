@@ -1,4 +1,5 @@
 import { toStoredValue } from '../../../cluster/codec/payload.js';
+import { isCreator } from '../../../cluster/commands/creators.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { findTask, resultView } from '../../../cluster/queries/views.js';
@@ -26,7 +27,7 @@ import {
   fromProblem,
   QuorateError,
 } from '../../../protocol/errors.js';
-import type { SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
+import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
 import type { Replica } from '../../replica/replica.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
@@ -75,13 +76,24 @@ interface Rejection extends Partial<FieldProblem> {
 /** Submits one task. Throws a QuorateError if it is rejected. */
 export async function submitOne(
   deps: SubmitDeps,
-  request: TaskRequest,
+  request: SubmitRequest,
   caller: Caller | null,
 ): Promise<SubmitResult> {
   const id = resolveId(deps, request);
   const bytes = validateTask(deps, request, id, caller);
   if (typeof bytes !== 'number') throw fromProblem(bytes);
-  return submitSpec(deps.replica, toTaskSpec(deps.replica, request, id, caller), bytes);
+  return submitSpec(
+    deps.replica,
+    toTaskSpec(deps.replica, request, id, caller),
+    bytes,
+    request.callerId,
+  );
+}
+
+/** During an upgrade the `callerId` is dropped, and the result then lacks `isCreator`. */
+function toCommand({ state }: Replica, task: FullSpec, callerId: string | undefined): Submit {
+  const keepsCaller = callerId !== undefined && hasRule(state, 'callerIds');
+  return keepsCaller ? { type: 'submit', task, callerId } : { type: 'submit', task };
 }
 
 /** `bytes` is the size of its request. Throws a QuorateError if it is rejected. */
@@ -89,11 +101,13 @@ export async function submitSpec(
   replica: Replica,
   task: FullSpec,
   bytes: number,
+  callerId?: string,
 ): Promise<SubmitResult> {
   const weight = task.own.links === null ? bytes : bytes + getLinksWeight(task);
-  const command: Submit = { type: 'submit', task };
+  const command = toCommand(replica, task, callerId);
   let [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
-  if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, task, outcome);
+  if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, command, outcome);
+
   const proposal = { replica, command, caller: null };
   const result = toResult(requireSuccess(outcome, proposal), proposal);
   if (task.own.links !== null) await untilExpanded(replica, task.id);
@@ -105,7 +119,7 @@ export async function submitSpec(
 /** Returns a result per task, in order. Rejects only if none was proposed or fits the state. */
 export async function submitMany(
   deps: SubmitDeps,
-  requests: readonly TaskRequest[],
+  requests: readonly SubmitRequest[],
   caller: Caller | null,
 ): Promise<SubmitResult[]> {
   const results: SubmitResult[] = new Array(requests.length);
@@ -125,7 +139,7 @@ export async function submitMany(
     bytes = 0;
   };
   for (let index = 0; index < requests.length; index += 1) {
-    const request = requests[index] as TaskRequest;
+    const request = requests[index] as SubmitRequest;
     const id = resolveId(deps, request);
     const size = validateTask(deps, request, id, caller);
     if (typeof size !== 'number') {
@@ -145,7 +159,7 @@ export async function submitMany(
       await deps.replica.work.resume('submit');
     }
     indexes.push(index);
-    commands.push({ type: 'submit', task });
+    commands.push(toCommand(deps.replica, task, request.callerId));
     bytes += weight + COMMAND_OVERHEAD;
     // A placeholder that holds the id until the outcome is known.
     results[index] = pending(id);
@@ -161,7 +175,7 @@ export async function submitMany(
         const command = batch.commands[index] as Submit;
         let outcome = outcomes[index] as Outcome;
         if (outcome.code === 'taskConflict')
-          outcome = await resolveConflict(deps.replica, command.task, outcome, budget);
+          outcome = await resolveConflict(deps.replica, command, outcome, budget);
         const proposal = { replica: deps.replica, command, caller };
         results[batch.indexes[index] as number] = toResult(outcome, proposal);
       }
@@ -429,5 +443,8 @@ function toResult(
       code: 'taskFinished',
       detail: `task ${id} was submitted before and ${state === 'failed' ? 'has failed' : 'was cancelled'}: a submit does not run it again, quorate retry ${id} does`,
     });
-  return { id, state, existing: outcome.code === 'existing', revision, error: null };
+
+  const result = { id, state, existing: outcome.code === 'existing', revision, error: null };
+  const { replica, command } = proposal;
+  return isCreator(replica.state, id, command.callerId) ? { ...result, isCreator: true } : result;
 }

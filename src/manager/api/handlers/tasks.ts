@@ -9,6 +9,7 @@ import { taskId as toTaskId } from '../../../model/ids.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { canSee, inScope } from '../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
+import { hasRule } from '../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain/explain.js';
@@ -17,6 +18,7 @@ import { measureValue } from '../../shared/value-size.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
+import { requireAbortedSteps } from './errors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
@@ -131,27 +133,34 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         taskId: toTaskId(params.id),
         reason: body.reason ?? '',
         ...(body.force === true && { force: true }),
+        ...(body.unlessJoined && hasRule(replica.state, 'callerIds') && { unlessJoined: true }),
       };
       const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
       const outcome = await proposeOne(replica, command, caller, bytes);
-      // A repeated cancel gets the same response.
-      if (outcome.code !== 'taskFinished' || outcome.state !== 'cancelled')
-        requireSuccess(outcome, { replica, command, caller });
+
+      const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
+      const isLeftToOthers = outcome.code === 'stale';
+      if (!isRepeat && !isLeftToOthers) requireSuccess(outcome, { replica, command, caller });
       return getView(caller, params.id);
     },
 
     retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
+      const { abortedSteps } = query;
+      if (abortedSteps) requireAbortedSteps(replica.state);
+
       const shouldRetry = query.dependents === 'retry';
       const command: Command = {
         type: 'retry',
         taskId: task.id,
         ...(shouldRetry && { dependents: true }),
         ...(query.checkpoints === 'drop' && { fresh: true }),
+        ...(abortedSteps && { abortedSteps }),
       };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
+
       const view = getView(caller, params.id);
       const dependents = await visitDependents(replica, task, shouldRetry, caller);
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the

@@ -14,6 +14,8 @@ export function serializeResponse(route: string, response: unknown): string {
 
 function serializeResult(result: SubmitResult): string {
   const { id, state, existing, revision, error } = result;
-  if (error !== null || state === null || result.result !== undefined) return stringifyJson(result);
+  const hasOptionalField = result.result !== undefined || result.isCreator !== undefined;
+  if (error !== null || state === null || hasOptionalField) return stringifyJson(result);
+
   return `{"id":"${id}","state":"${state}","existing":${existing},"revision":${revision},"error":null}`;
 }

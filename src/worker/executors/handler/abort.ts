@@ -10,7 +10,7 @@ export function abortAndWatch(
   onNoticed: () => void,
 ): void {
   const { signal } = controller;
-  if (getEventListeners(signal, 'abort').length > 0 || mayHaveDependents(signal)) onNoticed();
+  if (isObserved(signal)) onNoticed();
   controller.abort(reason);
   for (const name of ['aborted', 'reason', 'throwIfAborted'] as const)
     Object.defineProperty(signal, name, {
@@ -21,6 +21,10 @@ export function abortAndWatch(
       },
     });
 }
+
+/** Whether an abort would reach a listener or a derived signal. */
+export const isObserved = (signal: AbortSignal): boolean =>
+  getEventListeners(signal, 'abort').length > 0 || mayHaveDependents(signal);
 
 /** The reason of an abort, or undefined. Reading it this way does not count as noticing. */
 export const peekReason = (signal: AbortSignal): unknown =>

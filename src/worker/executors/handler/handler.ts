@@ -439,7 +439,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         hasNoticedStop: () => this.#noticedStop,
         onCancel: (error) => {
           this.getSignal();
-          runAs(this, () => this.#controller?.abort(error));
+          const controller = this.#controller as AbortController;
+          runAs(this, () => this.#getSteps().cancelWatch.abort(controller, error));
         },
         hasMiddleware: () => this.#onSuspended !== null,
         isWorkerClosing: () => this.#isWorkerClosing,
@@ -459,6 +460,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       },
       history,
     );
+
+    if (this.#controller !== null) this.#steps.cancelWatch.watch(this.#controller.signal, false);
     if (this.#parsedInput !== null) this.#steps.storeInput(this.#parsedInput);
     const reason = this.#finished ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#steps.stop(reason);
@@ -479,6 +482,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       controller = new AbortController();
       if (isCancellable) this.#controller = controller;
       else this.#uncancelledController = controller;
+
+      if (isCancellable) this.#steps?.cancelWatch.watch(controller.signal, true);
       if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
     }
     return controller.signal;

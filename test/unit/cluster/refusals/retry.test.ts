@@ -290,3 +290,49 @@ slow.test(
     c.refusesAfter([], retry('w:0'), rejected(/it is stopping its tasks/));
   },
 );
+
+const BEGIN_ANSWER: Entry = { kind: 'begin', name: 'answer', seen: 0 };
+const ABORTED_ANSWER: Entry = { kind: 'step', name: 'answer', payload: '11', wasAborted: true };
+
+const abortStep = (c: Story): Story =>
+  c
+    .start('a')
+    .append('a', BEGIN_ANSWER)
+    .accepts(cancel('a'))
+    .append('a', ABORTED_ANSWER)
+    .end('a', 'cancelled');
+
+t.test('a retry must say what happens to an aborted step', async () => {
+  for (const choice of [
+    { abortedSteps: 'repeat' },
+    { abortedSteps: 'keep' },
+    { fresh: true },
+  ] as const) {
+    const c = abortStep(new Story());
+    c.refuses(retry('a'), { code: 'retryRejected', reason: /the step "answer" returned/ });
+    c.accepts({ ...retry('a'), ...choice });
+  }
+});
+
+t.test('the aborted step of a child needs a choice, until that child is retried', async () => {
+  const c = new Story();
+  c.start('a').append('a', children('a', 'w')).run('w:0').append('w:0', BEGIN_ANSWER);
+  c.accepts(cancel('a'))
+    .append('w:0', ABORTED_ANSWER)
+    .end('w:0', 'cancelled')
+    .end('a', 'cancelled');
+  c.refuses(retry('a'), { code: 'retryRejected', reason: /"answer" of its child w:0/ });
+
+  c.accepts({ ...retry('w:0'), fresh: true })
+    .run('w:0')
+    .end('w:0', 'succeeded');
+  c.accepts(retry('a'));
+});
+
+t.test('before version 6, a retry keeps every step', async () => {
+  const c = new Story();
+  for (const { state } of [c.leader, c.follower, c.restarted])
+    state.version = { number: 5, release: '0.8.0', next: null };
+
+  abortStep(c).accepts(retry('a'));
+});

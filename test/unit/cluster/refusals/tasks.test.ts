@@ -45,6 +45,29 @@ t.test('before version 5, a cancel does not spare a started task', async () => {
   c.refuses(command, { code: 'taskFinished', state: 'cancelled' });
 });
 
+t.test('a cancel that spares joined tasks needs a task that nobody has joined', async () => {
+  const c = new Story();
+  const submitAs = (id: string, callerId: string) => ({ ...submit(id), callerId });
+  const giveUp = (id: string) => ({ ...cancel(id), unlessJoined: true }) as const;
+
+  c.accepts(submitAs('a', 'ann')).accepts(submitAs('a', 'bob')).accepts(submitAs('a', 'ann'));
+  c.refuses(giveUp('a'), stale(/another caller has joined task a/));
+  // One replica restarts after every batch, so the joined task also runs after a restart.
+  c.run('a').accepts(cancel('a')).end('a', 'cancelled');
+  c.refuses(giveUp('a'), { code: 'taskFinished' });
+
+  c.accepts(submitAs('b', 'ann')).accepts(submitAs('b', 'ann')).accepts(giveUp('b'));
+});
+
+t.test('before version 6, a task does not remember its caller', async (t) => {
+  const c = new Story();
+  for (const { state } of [c.leader, c.follower, c.restarted])
+    state.version = { number: 5, release: '0.8.0', next: null };
+
+  const command = { ...submit('a'), callerId: 'ann' };
+  t.equal(c.accepts(command).task('a').status.creator, null);
+});
+
 t.test('an update neither passes a deadline nor grows a full state', async () => {
   const c = new Story();
   c.accepts(submit('a', { startDeadline: c.at + 100 }), submit('b'));

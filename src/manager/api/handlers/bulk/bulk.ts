@@ -3,6 +3,7 @@ import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import { parseCursor } from '../cursors.js';
+import { requireAbortedSteps } from '../errors.js';
 import { createListSource } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../reads.js';
@@ -56,8 +57,14 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
       advance('cancelTasks', body, caller, planCancel(body.reason ?? '', body.force === true)),
 
     retryTasks: ({ body }, { caller = null }) => {
-      const { dependents, fresh } = body;
-      const planner = planRetry({ ...(dependents && { dependents }), ...(fresh && { fresh }) });
+      const { dependents, fresh, abortedSteps } = body;
+      if (abortedSteps) requireAbortedSteps(replica.state);
+
+      const planner = planRetry({
+        ...(dependents && { dependents }),
+        ...(fresh && { fresh }),
+        ...(abortedSteps && { abortedSteps }),
+      });
       return advance('retryTasks', body, caller, planner);
     },
   });

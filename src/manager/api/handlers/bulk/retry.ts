@@ -14,7 +14,7 @@ const STATES = ['failed', 'cancelled'] as const;
 /** Finished tasks are on disk, so nothing else bounds the memory of their selection. */
 const MAX_TASKS = 500_000;
 
-type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh'>;
+type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps'>;
 
 /** What is kept of a selected task. */
 interface Found {

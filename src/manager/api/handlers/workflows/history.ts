@@ -130,10 +130,18 @@ function toStoredWrite(
   const write = {
     seq,
     entries: entries.map(
-      ({ children: _, totalDelay, isPostponed, payload, ...entry }): EntryWrite<TaskTemplate> => ({
+      ({
+        children: _,
+        totalDelay,
+        isPostponed,
+        wasAborted,
+        payload,
+        ...entry
+      }): EntryWrite<TaskTemplate> => ({
         ...entry,
         ...(isPaced && totalDelay !== undefined && { totalDelay }),
         ...(marksPostponed && isPostponed === true && { isPostponed }),
+        ...(wasAborted === true && hasRule(state, 'abortedSteps') && { wasAborted }),
         ...(payload !== undefined && { payload: toStored(payload) }),
       }),
     ),

@@ -111,16 +111,22 @@ export function workflowHandlers(options: HandlersOptions) {
   }
 
   return implement({
-    submitWorkflow: async ({ body }, { caller = null }) => {
+    submitWorkflow: async ({ body: { callerId, ...body } }, { caller = null }) => {
       ids ??= new TaskIds(clock, random);
       const id = body.id === undefined ? ids.next() : taskId(body.id);
       const limits = { id, maxBytes: MAX_WORKFLOW_BYTES };
       const { spec, bytes } = await toWorkflowSpec(deps, body, limits, caller);
-      const submitted = await submitSpec(replica, spec, bytes).catch((error: unknown) => {
+      const submitted = await submitSpec(replica, spec, bytes, callerId).catch((error: unknown) => {
         throw locateRejection(id, body, error);
       });
+
+      const { existing, isCreator } = submitted;
       // With `ignore`, this may be the holder of the unique key.
-      return { ...toView(requireWorkflow(submitted.id, caller)), existing: submitted.existing };
+      return {
+        ...toView(requireWorkflow(submitted.id, caller)),
+        existing,
+        ...(isCreator && { isCreator }),
+      };
     },
 
     listWorkflows: async (

@@ -11,6 +11,7 @@ import {
   toEntry,
   toInterruption,
 } from './calls.js';
+import { CancelWatch } from './cancel-watch.js';
 import type { NewEntry } from './history.js';
 import { HAS_PARTS, type Note, type Replay } from './replay.js';
 import { checkStored, encodeJson } from './requests.js';
@@ -42,6 +43,7 @@ export class Bodies {
   /** unknown: no body has run, so one of an earlier attempt may lack its outcome. */
   outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
   readonly backoffs: Backoffs;
+  readonly cancelWatch = new CancelWatch();
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #mask: SecretMask;
@@ -175,12 +177,14 @@ export class Bodies {
 
   async #runBody(call: Call, { body, policy }: Step): Promise<void> {
     const host = this.#host;
+    const { cancelWatch } = this;
     const { idempotencyKey, attempt } = this.#getTry(call);
     const scope: Scope = { owner: host, step: call.name, isRefused: false };
     const startedAt = host.clock.nowMs();
     const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
     if (this.backoffs.onTry(call)) this.#hasFinishedStep = false;
     this.#running.add(call);
+    cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
 
     const stream = this.#run.stream.beginTry(call.name);
@@ -190,12 +194,13 @@ export class Bodies {
         attempt,
         emit: stream.emit,
         get signal() {
+          if (call.isCancellable) cancelWatch.onSignalTaken(scope);
           return host.getSignal(call.isCancellable);
         },
       });
       stream.end();
       if (scope.isRefused || host.hasNoticedStop()) this.outcomes = 'incomplete';
-      else this.#storeValue(call, value, attempt, getElapsedMs());
+      else this.#storeValue(call, value, attempt, getElapsedMs(), scope);
     } catch (error) {
       stream.end();
       if (this.#run.isEnding()) this.outcomes = 'incomplete';
@@ -214,6 +219,7 @@ export class Bodies {
       }
     } finally {
       scope.owner = null;
+      cancelWatch.onBodyEnd(scope);
       this.#running.delete(call);
       this.#run.onChange();
     }
@@ -223,7 +229,7 @@ export class Bodies {
     return this.backoffs.addTotal(call, describeFailedTry(this.#getTry(call), error, this.#mask));
   }
 
-  #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number): void {
+  #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number, scope: Scope): void {
     try {
       const { json, parts } = splitValue(call.name, value, this.#mask);
       const payload = encodeJson(call.name, json, this.#mask);
@@ -237,6 +243,7 @@ export class Bodies {
         tries,
         ...(elapsedMs > 0 && { elapsedMs }),
         ...(parts.length > 0 && { fingerprint: HAS_PARTS }),
+        ...(scope.wasAborted && { wasAborted: true }),
         payload,
       });
       this.#hasFinishedStep = true;

@@ -86,6 +86,8 @@ export interface Scope {
   readonly step: string | null;
   /** The body has made a call that fails the task, so its value does not count. */
   isRefused?: boolean;
+  /** The body may return early because of a cancel (cancel-watch.ts). */
+  wasAborted?: boolean;
 }
 export const NO_SCOPE: Scope = { owner: null, step: null };
 export const scopes = new AsyncLocalStorage<Scope>();

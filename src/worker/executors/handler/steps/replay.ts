@@ -15,8 +15,8 @@
  * - If the entry is `sleep`, `wait` or `children`, the call waits until an `end` entry refers to
  *   that entry.
  *
- * Retrying the task appends `reopen`, which withdraws an earlier entry. If a step's failure is
- * withdrawn, the step is new again and gets all of its tries.
+ * Retrying the task appends `reopen`, which withdraws an earlier entry. If a step's failure or
+ * value is withdrawn, the step is new again and gets all of its tries.
  *
  * - Calls are matched with entries by name and not by position, so a deploy may reorder the calls.
  *   A renamed step counts as a new step. If two steps have the same name, the task fails
@@ -139,7 +139,7 @@ export class Replay {
     for (const { kind, ref } of entries) if (kind === 'reopen') withdrawn.add(ref);
     entries.forEach((entry, index) => {
       if (!withdrawn.has(index)) this.add(entry, index);
-      else if (entry.kind === 'failure') {
+      else if (entry.kind === 'failure' || entry.kind === 'step') {
         this.calls.delete(toKey(entry.name));
         this.#endTry(entry.name);
       }

@@ -372,6 +372,10 @@ export class Steps {
     return true;
   }
 
+  get cancelWatch(): Bodies['cancelWatch'] {
+    return this.#bodies.cancelWatch;
+  }
+
   /** Whether a step has thrown a SuspendedError. */
   get hasRejected(): boolean {
     return this.#unanswered.hasRejected;

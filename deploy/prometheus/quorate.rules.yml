@@ -419,3 +419,31 @@ groups:
         annotations:
           summary: 'Worker {{ $labels.name }} is running, but is not registered with cluster {{ $labels.cluster }}, so it gets no tasks'
           runbook_url: docs/operations/runbook.md#quorateworkernotconnected
+
+  - name: quorate-alerts
+    rules:
+      # The alerts of `quorate status` that a notification channel gets by default. A new leader learns of some problems
+      # only when the workers have reconnected, so an alert that is firing is also held for two minutes after an election.
+      - record: cluster_code_subject_severity:quorate_alerts:held
+        expr: >-
+          max by (cluster, code, subject, severity) (quorate_alerts{notify="true"})
+          or (cluster_code_subject_severity:quorate_alerts:held unless on (cluster) quorate_raft_is_leader == 1) and on (cluster) up{component="manager"}
+          or cluster_code_subject_severity:quorate_alerts:held
+            and on (cluster, code, subject, severity) ALERTS{alertname="QuorateProblem", alertstate="firing"}
+            and on (cluster) changes(quorate_raft_term[2m]) > 0
+      # This rule covers every code for which there is no rule above, including the codes of future releases. The label
+      # `severity` comes from the gauge. If the last node has died, QuorateNodesLost already says why no node is ready.
+      - alert: QuorateProblem
+        expr: >-
+          cluster_code_subject_severity:quorate_alerts:held{
+            code!~"noLeader|managerSilent|stateDiverged|stateMismatch|clockSkewed",
+            code!~"backupFailing|backupOverdue|volumeBackupFailing|volumeBackupOverdue",
+            code!~"diskLow|disksFull|stateNearlyFull|heapTooSmall|payloadStorageNearlyFull",
+            code!~"nodesSilent|nodeLost|nodeDegraded|scheduleFailing|queueFailing",
+            code!~"serviceDegraded|serviceCrashLooping|serviceBlocked|rolloutFailed|rolloutRolledBack|proxySilent"
+          }
+          unless (cluster_code_subject_severity:quorate_alerts:held{code="noNodeReady"} and on (cluster) cluster:quorate_nodes_lost:held > 0)
+        for: 2m
+        annotations:
+          summary: 'Cluster {{ $labels.cluster }} has the alert {{ $labels.code }}{{ if $labels.subject }} for {{ $labels.subject }}{{ end }}: run quorate status for the details'
+          runbook_url: docs/operations/runbook.md#quorateproblem

@@ -784,3 +784,35 @@ tests:
         eval_time: 8m
         exp_samples:
           - { labels: 'ALERTS{alertname="QuorateWorkerDown", alertstate="firing", cluster="c", component="worker", name="w-renamed", severity="warning"}', value: 1 }
+
+  - name: an alert of quorate status outlasts a failover, although the new leader learns of it late
+    interval: 30s
+    input_series:
+      - { series: 'up{cluster="c", component="manager", name="m2"}', values: '1x40' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m1"}', values: '1x9 0x30' }
+      - { series: 'quorate_raft_is_leader{cluster="c", name="m2"}', values: '0x11 1x28' }
+      - { series: 'quorate_raft_term{cluster="c", name="m2"}', values: '1x11 2x28' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="engineSilent", subject="w1", severity="critical", notify="true"}', values: '1x9 stale' }
+      - { series: 'quorate_alerts{cluster="c", name="m2", code="engineSilent", subject="w1", severity="critical", notify="true"}', values: '_x14 1x9 stale' }
+      # An alert that was there only for a moment before the election must not be held until it fires.
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="noNodeReady", severity="warning", notify="true"}', values: '_x9 1 stale' }
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertstate="firing"}[20m])
+        eval_time: 15m
+        exp_samples: [{ labels: '{alertname="QuorateProblem", alertstate="firing", severity="critical", cluster="c", code="engineSilent", subject="w1"}', value: 20 }]
+
+  - name: a code of a later release fires, but a code that has its own rule or is not sent does not
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_nodes{cluster="c", state="lost"}', values: '1x20' }
+      - { series: 'quorate_alerts{cluster="c", code="nodeLost", subject="w1", severity="critical", notify="true"}', values: '1x20' }
+      - { series: 'quorate_alerts{cluster="c", code="noNodeReady", severity="warning", notify="true"}', values: '1x20' }
+      - { series: 'quorate_alerts{cluster="c", code="queueLate", subject="mail", severity="warning", notify="false"}', values: '1x20' }
+      - { series: 'quorate_alerts{cluster="c", code="somethingNew", severity="warning", notify="true"}', values: '1x20' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 5m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="QuorateNodesLost", alertstate="firing", severity="warning", cluster="c"}', value: 1 }
+          - { labels: 'ALERTS{alertname="QuorateProblem", alertstate="firing", severity="warning", cluster="c", code="somethingNew"}', value: 1 }

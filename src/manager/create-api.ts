@@ -3,6 +3,7 @@
 import { createHttpTransport } from '../client/http-call.js';
 import type { MetricsPage } from '../metrics/page.js';
 import { readLastWriteAlert } from './alerts/last-write.js';
+import type { AlertSources } from './alerts/sources.js';
 import { Authorizer } from './api/access/authorizer.js';
 import { ANONYMOUS } from './api/access/roles.js';
 import type { ApiHandlers } from './api/api.js';
@@ -112,6 +113,7 @@ export function createApi(
     storeBackups,
     servers,
     notifier,
+    alertSources,
   });
   return { shared, local: new LocalServer(shared), gateway, consoleKey, servers, metrics };
 }
@@ -199,9 +201,10 @@ function loadMetricsOnDemand(
     storeBackups: StoreBackups;
     servers: readonly HttpStats[];
     notifier: Notifier;
+    alertSources: AlertSources;
   },
 ): Api['metrics'] {
-  const { replies, backups, storeBackups, servers, notifier } = sources;
+  const { replies, backups, storeBackups, servers, notifier, alertSources } = sources;
   let page: MetricsPage | null = null;
   return async () => {
     const { createMetrics } = await import('./metrics/create-metrics.js');
@@ -213,6 +216,7 @@ function loadMetricsOnDemand(
       backups,
       storeBackups,
       notifier,
+      alertSources,
       http: () => (servers.length === 0 ? null : servers.reduce(addStats)),
       writeSeconds,
       disk,

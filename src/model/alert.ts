@@ -16,6 +16,33 @@ export interface Alert {
   readonly about: string | null;
 }
 
+/** An alert as the managers know it. The API shows only the fields of `Alert`. */
+export interface DetailedAlert extends Alert {
+  readonly facts?: AlertFacts;
+}
+
+/** What notifications need to know about an alert, apart from its code and its subject. */
+export interface AlertFacts {
+  /** The subject has stopped working altogether, like a service without any healthy instance. */
+  readonly isDown?: true;
+  /** The queue of the task that is the alert's subject. */
+  readonly queue?: string;
+  /** The dead node that has caused the problem. */
+  readonly lostNode?: string;
+  /** For a stalled queue, the queues of the attempts that hang. */
+  readonly blockingQueues?: readonly string[];
+}
+
+export const withoutFacts = ({ facts: _, ...alert }: DetailedAlert): Alert => alert;
+
+/** Whether a channel gets this alert unless the channel excludes the alert's code. */
+export function isSentByDefault({ code, level }: Alert): boolean {
+  // A code that is usually `bad` has the level `warn` in its harmless cases, which predict nothing.
+  const kind = ALERT_KINDS[code];
+  const predictsOutage = kind.level === 'warn' && kind.isSent;
+  return level === 'bad' || predictsOutage;
+}
+
 export const createAlert = (
   code: AlertCode,
   subject: string | null,

@@ -1,9 +1,9 @@
 /* The channels to which the managers send notifications (docs/operations/notifications.md). */
-import type { Alert } from './alert.js';
+import { type Alert, type DetailedAlert, isSentByDefault, withoutFacts } from './alert.js';
 import { ALERT_KINDS, type AlertCode, isKnownAlertCode } from './alert-kinds.js';
 import type { Revision } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
-import type { ClusterVersion } from './versions.js';
+import { type ClusterVersion, hasRule } from './versions.js';
 
 export const CHANNEL_FORMATS = ['slack', 'discord', 'ntfy', 'alertmanager', 'heartbeat'] as const;
 /** What a channel's receiver expects. A `heartbeat` channel gets a call every minute, and no alerts. */
@@ -53,7 +53,7 @@ export interface Problem {
   /** Such as `service web`. All alerts with the same key are one problem. */
   readonly key: string;
   /** The worst alert that was seen most recently. */
-  readonly alert: Alert;
+  readonly alert: DetailedAlert;
   readonly since: ClusterTime;
   /** When the alert last came back, up to three times, oldest first. */
   readonly appearedAt: readonly ClusterTime[];
@@ -76,6 +76,19 @@ export interface Problem {
     readonly level: Alert['level'];
     readonly at: ClusterTime;
   } | null;
+  /** Set while the subject has stopped working altogether, and for five minutes after that was announced. */
+  readonly down?: Downtime;
+  /** The number of the incident at a paging service. Only outages in Alertmanager's format have a number. */
+  readonly incident?: number;
+}
+
+export const FIRST_INCIDENT = 1;
+
+export interface Downtime {
+  readonly since: ClusterTime;
+  /** Since when the subject has been working again, at least in part; or null. */
+  readonly endedAt: ClusterTime | null;
+  readonly isAnnounced: boolean;
 }
 
 /** One attempt to reach a receiver. */
@@ -95,18 +108,16 @@ export interface Delivery {
  * Whether a channel gets this alert. A channel is never told that it is failing itself. A stored
  * alert with an unknown code is not accepted, so the channel forgets that problem and keeps working.
  */
-export function acceptsAlert(channel: ChannelSettings, { code, level, subject }: Alert): boolean {
+export function acceptsAlert(channel: ChannelSettings, alert: Alert): boolean {
+  const { code, subject } = alert;
   if (!isKnownAlertCode(code)) return false;
   if (channel.format === 'heartbeat' || channel.exclude.includes(code)) return false;
   if (code === 'channelFailing' && subject === channel.name) return false;
 
-  // A code that is usually `bad` has the level `warn` in its harmless cases, which predict nothing.
-  const kind = ALERT_KINDS[code];
-  const predictsOutage = kind.level === 'warn' && kind.isSent;
-  return level === 'bad' || predictsOutage || channel.include.includes(code);
+  return isSentByDefault(alert) || channel.include.includes(code);
 }
 
-/** Leaves out the problems that a manager of the previous release could not read. */
+/** Leaves out the problems and fields that a manager of the previous release could not read. */
 export function selectStorableProblems(
   problems: readonly Problem[],
   version: ClusterVersion,
@@ -114,8 +125,14 @@ export function selectStorableProblems(
   const isStorable = (code: string): boolean =>
     isKnownAlertCode(code) && ALERT_KINDS[code].since <= version.number;
 
-  return problems.filter(
+  const storable = problems.filter(
     ({ alert, announced }) =>
       isStorable(alert.code) && (announced === null || isStorable(announced.code)),
   );
+  if (hasRule({ version }, 'problemDetails')) return storable;
+
+  return storable.map(({ down: _, ...problem }) => ({
+    ...problem,
+    alert: withoutFacts(problem.alert),
+  }));
 }

@@ -102,12 +102,16 @@ export const RULES = {
   preemption: { since: 2 },
   /** `assign` can prefetch a task, whose loss before a reported start does not count. */
   prefetching: { since: 4 },
+  /** The problem of a channel stores its incident, and whether its subject is down (channel.ts). */
+  problemDetails: { since: 6 },
   /** The settings say whether the cluster has ever had a proxy (controllers/proxy.ts). */
   proxyRemembered: { since: 4 },
   /** Purging a task that has not succeeded frees its unique key. */
   purgeFreesUniqueKey: { since: 2 },
   /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
   quotas: { since: 2 },
+  /** An instance that has served and then exits with 0 has not failed (commands/instances.ts). */
+  recycledInstances: { since: 6 },
   /** A worker whose session is newer than that of its lost node may reconnect. */
   rejoinAfterRestore: { since: 3 },
   /** A service records its last migration, and a restart can run the migration again. */

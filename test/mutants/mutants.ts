@@ -1,4 +1,6 @@
 import { ATTEMPTS } from './attempt-mutants.js';
+import { BACKUPS } from './backup-mutants.js';
+import { NOTIFICATIONS } from './notification-mutants.js';
 import { DASHBOARD } from './dashboard-mutants.js';
 import { EXCLUSIVE } from './exclusive-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
@@ -34,5 +36,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...UPGRADE,
   ...WORKFLOWS,
   ...SERVICES,
+  ...NOTIFICATIONS,
+  ...BACKUPS,
   ...STEPS,
 ];

@@ -128,6 +128,25 @@ function hasNeverRun({ status: { attempts, result, state } }: Task): boolean {
   return !hasExited && attempt.outcome !== 'lost';
 }
 
+/** A program that exits sooner than this after it became healthy has probably done no work. */
+const MIN_RECYCLE_MS = 10_000;
+
+/**
+ * Many queue workers exit with the code 0 after a number of jobs, in order to free their memory. Such
+ * an instance is replaced without a growing backoff, and its exit does not count as a failure.
+ */
+function hasRecycledItself(
+  { update }: Service,
+  { failure, status }: Instance,
+  task: Task,
+  nowMs: ClusterTime,
+): boolean {
+  if (failure !== null || task.status.state !== 'succeeded') return false;
+  if (status === null || !status.wasHealthy || status.health === 'unhealthy') return false;
+
+  return nowMs - status.since >= Math.max(MIN_RECYCLE_MS, update.minHealthyTime);
+}
+
 /** Called when the task of an instance finishes. */
 export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const { state } = context;
@@ -148,6 +167,13 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     if (service !== before) services.put(service);
     return;
   }
+
+  if (hasRule(state, 'recycledInstances') && hasRecycledItself(service, instance, task, nowMs)) {
+    if (service !== before) services.put(service);
+    services.putInstance({ ...instance, nodeId, restarts: 0, failedAt: nowMs });
+    return;
+  }
+
   const reason = instance.failure ?? attempt?.reason ?? 'it ended with exit code 0';
   const failure = toFailure(instance, nodeId, nowMs, reason);
   service = withFailure(service, failure);

@@ -228,7 +228,7 @@ function lacksDevices(
   return false;
 }
 
-function isHandlerBusy(
+export function isHandlerBusy(
   { capabilities }: NodeEntry,
   { run }: Requirements,
   load: NodeLoad,

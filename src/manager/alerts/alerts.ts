@@ -1,4 +1,5 @@
-import { type Alert, compareAlerts } from '../../model/alert.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
 import { inScope, type Scope } from '../../model/scope.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
@@ -26,14 +27,20 @@ import {
 } from './nodes.js';
 import { computeProxyAlerts } from './proxy.js';
 import { computeFailingQueueAlerts, computeQueueAlerts } from './queues.js';
+import { computeRestorePauseAlerts } from './restore.js';
 import { computeScheduleAlerts } from './schedules.js';
+import { findCause } from './service-causes.js';
 import { computeMemoryAlerts, computeServiceAlerts } from './services.js';
 import type { AlertSources } from './sources.js';
 import { computeSpreadAlerts } from './spread.js';
+import { computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { listTrouble } from './trouble.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
 import { computeWorkflowAlerts } from './workflows.js';
+
+/** Notifications track so many nodes, services or queues with the same alert one by one. */
+const MAX_TRACKED = 1000;
 
 export interface AlertOptions {
   /** The queues that the reader may see. Default: the whole cluster. */
@@ -49,17 +56,42 @@ export interface AlertOptions {
 
 /** Lists all problems that this manager knows and the scope may see, worst first. */
 export function computeAlerts(sources: AlertSources, options: AlertOptions = {}): Alert[] {
+  return collectAlerts(sources, options).map(withoutFacts);
+}
+
+/** Lists the problems of the whole cluster for notifications and metrics, which tell all subjects apart. */
+export function computeDetailedAlerts(sources: AlertSources): DetailedAlert[] {
+  return collectAlerts(sources, { maxNamed: MAX_TRACKED }).map((alert) =>
+    withLostVolumeNode(sources.replica.state, alert),
+  );
+}
+
+/** The backup of a volume becomes overdue hours after the volume's node has died, but that is no new outage. */
+function withLostVolumeNode({ volumes, nodes }: ClusterState, alert: DetailedAlert): DetailedAlert {
+  if (alert.code !== 'volumeBackupOverdue') return alert;
+
+  const volume = volumes.byName.get(alert.subject ?? '');
+  const node = volume && nodes.get(volume.nodeId);
+  return node?.state === 'lost' ? { ...alert, facts: { lostNode: node.id } } : alert;
+}
+
+function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAlert[] {
   const { replica } = sources;
   const { state, verifier, recorder } = replica;
   // The other alerts of a diverged manager would come from a wrong state.
   if (verifier.divergence !== null) return computeDivergenceAlerts(replica);
+
   const { scope, maxNamed, queues = summarizeQueues(replica, scope, maxNamed) } = options;
   const nowMs = replica.clusterMs();
   const services = [...state.services.byId.values()]
     .filter(({ queue }) => inScope(scope, queue))
-    .map((service) => getServiceStatus(replica, service, scope));
+    .map((service) => {
+      const status = getServiceStatus(replica, service, scope);
+      return { ...status, cause: findCause(state, service, status, nowMs) };
+    });
   const lastWrite = scope === undefined && sources.lastWriteAlert?.();
   const hasReadyNode = [...state.nodes.values()].some((node) => node.state === 'ready');
+
   return [
     ...computeQuorumAlerts(sources),
     ...(lastWrite ? [lastWrite] : []),
@@ -80,8 +112,10 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
     ...computeVolumeBackupAlerts(replica, scope, maxNamed),
     ...computeImageVolumeAlerts(state, scope, nowMs, maxNamed),
     ...(hasReadyNode
-      ? computeUnschedulableAlerts(state, scope)
+      ? computeUnschedulableAlerts(state, scope, maxNamed)
       : computeNoNodeAlerts(countTasks(state, scope).pending)),
+    ...computeRestorePauseAlerts(state, nowMs),
+    ...computeStallAlerts(replica, scope, maxNamed),
     ...computeFailingQueueAlerts(replica, scope, maxNamed),
     ...computeQueueAlerts(replica, queues, scope, maxNamed),
     ...computeFailureAlerts(recorder.readThroughput(state, scope, '1h', nowMs)),

@@ -8,15 +8,24 @@ const MIN_FAILING_MS = 60_000;
 /** The notification channels that cannot deliver their messages. */
 export function computeChannelAlerts(replica: Replica): Alert[] {
   const { channels } = replica.state.notifications;
+  const hasHeartbeat = [...channels.values()].some(
+    ({ format, target }) => format === 'heartbeat' && target !== null,
+  );
+  const consequence =
+    hasHeartbeat && replica.leadership?.isNobodyReachable
+      ? ' No channel can deliver its messages, so the cluster has stopped its heartbeat in order to get your attention.'
+      : '';
+
   return [...channels.values()].flatMap(({ name, format, target, isCopy, lastDelivery }) => {
     if (isCopy) return [];
     if (target === null) {
       const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate notify add ${name} --format ${format}`;
       return createAlert('channelFailing', name, text);
     }
+
     const failingMs = replica.dateMs() - (lastDelivery?.failingSince ?? Number.POSITIVE_INFINITY);
     if (failingMs < MIN_FAILING_MS) return [];
-    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}. Repair the receiver or the URL, and then run: quorate notify test ${name}`;
+    const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: quorate notify test ${name}`;
     return createAlert('channelFailing', name, text);
   });
 }

@@ -1,21 +1,28 @@
-import { type Alert, type AlertCode, compareAlerts, createAlert } from '../../model/alert.js';
+import {
+  type AlertCode,
+  compareAlerts,
+  createAlert,
+  type DetailedAlert,
+} from '../../model/alert.js';
 import { taskId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
+import type { WallTime } from '../../model/time.js';
 import type { Replica } from '../replica/replica.js';
 import type { ServiceStatus } from '../summaries/services.js';
+import type { DiagnosedService } from './service-causes.js';
 
 const MAX_NAMED_SERVICES = 5;
 const HOUR_MS = 3_600_000;
 
-/** At most one alert for each service, worst first. `at` is the date. */
+/** At most one alert for each service, worst first. */
 export function computeServiceAlerts(
-  services: readonly ServiceStatus[],
-  at: number,
+  services: readonly DiagnosedService[],
+  dateMs: WallTime,
   maxNamed = MAX_NAMED_SERVICES,
-): Alert[] {
+): DetailedAlert[] {
   const all = services
-    .flatMap((service) => findServiceAlert(service, at) ?? [])
+    .flatMap((service) => findServiceAlert(service, dateMs) ?? [])
     .sort((a, b) => compareAlerts(a, b) || a.text.localeCompare(b.text));
   const more = all.splice(maxNamed);
   if (more[0] === undefined) return all;
@@ -23,34 +30,80 @@ export function computeServiceAlerts(
   return [...all, { ...more[0], subject: null, text, about: 'services' }];
 }
 
-function findServiceAlert(service: ServiceStatus, at: number): Alert | null {
-  const { id, state, counts, blocked, rollout } = service;
-  if (state === 'removing') return null;
+interface Finding {
+  readonly code: AlertCode;
+  /** The end of the sentence that counts the healthy instances. */
+  readonly detail: string;
+}
+
+function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedAlert | null {
+  const { id, counts } = status;
+  if (status.state === 'removing') return null;
+  const about = `services/${id}`;
+
+  if (status.cause === 'lastNodeLost') {
+    const text = `Service ${id} has no healthy instance, because the last node that could run the service is lost.`;
+    return {
+      ...createAlert('serviceBlocked', id, text, about),
+      level: 'bad',
+      facts: { isDown: true },
+    };
+  }
+
   // An update that waits for its migration or its image is no problem, unless the old version goes
   // down meanwhile. That can happen if the migration locks a table, and may then last for an hour.
-  const isDown = service.version > 1 && counts.desired > 0 && counts.healthy === 0;
-  if (service.held && !isDown) return null;
-  const create = (code: AlertCode, detail: string): Alert => {
-    const text = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy${detail}`;
-    const alert = createAlert(code, id, text, `services/${id}`);
-    return counts.healthy < counts.desired ? { ...alert, level: 'bad' } : alert;
-  };
-  if (blocked !== null) return create('serviceBlocked', `, and is blocked: ${blocked}.`);
-  if (service.held)
-    return create('serviceBlocked', `, and its update is waiting: see quorate services ${id}.`);
+  const isDown = counts.desired > 0 && counts.healthy === 0;
+  const isOldVersionDown = isDown && status.version > 1;
+  if (status.held && !isOldVersionDown) return null;
+
+  const finding = findRolloutTrouble(status, dateMs) ?? findShortage(status);
+  if (finding === null) return null;
+
+  const text = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy${finding.detail}`;
+  const alert = createAlert(finding.code, id, text, about);
+  if (isDown) return { ...alert, level: 'bad', facts: { isDown } };
+  return counts.healthy < counts.desired ? { ...alert, level: 'bad' } : alert;
+}
+
+function findRolloutTrouble(
+  { id, blocked, held, rollout }: ServiceStatus,
+  dateMs: WallTime,
+): Finding | null {
+  if (blocked !== null) return { code: 'serviceBlocked', detail: `, and is blocked: ${blocked}.` };
+  if (held)
+    return {
+      code: 'serviceBlocked',
+      detail: `, and its update is waiting: see quorate services ${id}.`,
+    };
+
   const { failure } = rollout;
-  if (failure !== null && rollout.state === 'failed')
-    return create('rolloutFailed', `. Version ${failure.version} failed: ${failure.reason}`);
+  if (failure === null) return null;
+  if (rollout.state === 'failed')
+    return {
+      code: 'rolloutFailed',
+      detail: `. Version ${failure.version} failed: ${failure.reason}`,
+    };
+
   // Report a rollback for an hour only: it stays the latest rollout until the next update, if any.
-  if (failure !== null && (rollout.state !== 'rolledBack' || at - failure.at < HOUR_MS))
-    return create(
-      'rolloutRolledBack',
-      `. Version ${failure.version} failed and was rolled back: ${failure.reason}`,
-    );
-  if (state !== 'degraded') return null;
+  if (rollout.state === 'rolledBack' && dateMs - failure.at >= HOUR_MS) return null;
+  return {
+    code: 'rolloutRolledBack',
+    detail: `. Version ${failure.version} failed and was rolled back: ${failure.reason}`,
+  };
+}
+
+function findShortage({ id, state, counts, version, cause }: DiagnosedService): Finding | null {
+  const degraded = (why: string): Finding => ({
+    code: 'serviceDegraded',
+    detail: `${why}: see quorate services ${id}.`,
+  });
+
+  if (cause === 'startOverdue')
+    return degraded(`, and version ${version} has not started within its healthyDeadline`);
+  if (state !== 'degraded' || cause === 'recycling') return null;
+
   const isRecovering = counts.desired > 0 && counts.healthy >= counts.desired;
-  const why = isRecovering ? ', but an instance was restarted just now' : '';
-  return create('serviceDegraded', `${why}: see quorate services ${id}.`);
+  return degraded(isRecovering ? ', but an instance was restarted just now' : '');
 }
 
 /** Warns of services with an instance that the kernel may soon kill for its memory. */
@@ -58,8 +111,8 @@ export function computeMemoryAlerts(
   { state, leadership }: Replica,
   scope: Scope,
   maxNamed = MAX_NAMED_SERVICES,
-): Alert[] {
-  const byService = new Map<string, Alert>();
+): DetailedAlert[] {
+  const byService = new Map<string, DetailedAlert>();
   for (const id of leadership?.taskUsage.listNearLimit() ?? []) {
     const task = state.tasks.get(taskId(id));
     const used = task && leadership?.taskUsage.get(task)?.used;

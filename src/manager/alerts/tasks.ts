@@ -1,15 +1,20 @@
 import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
+import type { SchedulingClass } from '../../cluster/state/entries.js';
+import { isSuitable } from '../../cluster/state/fit.js';
 import { isPaused } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { firstWaiting } from '../../cluster/state/walk.js';
-import { type Alert, createAlert } from '../../model/alert.js';
+import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isJob } from '../../model/kind.js';
 import { inScope, type Scope } from '../../model/scope.js';
 import type { Throughput } from '../../protocol/schemas/overview.js';
 import { explain } from '../../scheduler/explain/explain.js';
 
-/** PERF: each kind of task is compared with every node. */
-const MAX_CLASSES = 100;
+/** PERF: each kind of task is compared with every node, so a large cluster looks at fewer kinds. */
+const MAX_COMPARISONS = 100_000;
+const MIN_CLASSES = 100;
+/** PERF: an explanation looks at every node again. */
+const MAX_EXPLAINED_CLASSES = 5;
 const MAX_NAMED_CLASSES = 3;
 const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows' } as const;
 
@@ -17,38 +22,60 @@ const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows'
  * The jobs that no node could run even if it were empty, or whose volume a service keeps.
  * The most numerous kinds come first.
  */
-export function computeUnschedulableAlerts(state: ClusterState, scope?: Scope): Alert[] {
+export function computeUnschedulableAlerts(
+  state: ClusterState,
+  scope?: Scope,
+  maxNamed = MAX_NAMED_CLASSES,
+): DetailedAlert[] {
   const { queues, nodes, paused } = state;
   const all = [...nodes.values()];
-  const largest = [...queues.active]
+  const stuck = [...queues.active]
     .filter(({ options }) => isJob(options))
     .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
-    .sort((a, b) => b.placeable - a.placeable);
-  const stuck = largest
-    .slice(0, MAX_CLASSES)
+    .sort((a, b) => b.placeable - a.placeable)
+    .slice(0, Math.max(MIN_CLASSES, MAX_COMPARISONS / all.length))
     .filter(
       (each) => findKeptVolume(state, each) || !all.some((node) => canEverRun(state, node, each)),
     );
-  const alerts = stuck.slice(0, MAX_NAMED_CLASSES).flatMap((schedulingClass) => {
-    const first = firstWaiting(schedulingClass);
-    if (first === null) return [];
-    const { placeable, run } = schedulingClass;
-    const kind = run.type === 'handler' ? run.name : KINDS[run.type];
-    const tasks =
-      placeable === 1 ? `Task ${first.id}` : `${placeable.toLocaleString('en')} tasks of ${kind}`;
-    const text = `${tasks} cannot run on any node. ${explain(state, first).unblock[0] ?? ''}`;
-    return createAlert(
-      'taskUnschedulable',
-      first.id,
-      text,
-      `tasks/${encodeURIComponent(first.id)}`,
+
+  const alerts = stuck
+    .slice(0, maxNamed)
+    .flatMap(
+      (each, index) => describeUnschedulable(state, each, index < MAX_EXPLAINED_CLASSES) ?? [],
     );
-  });
+
   const more = stuck.length - alerts.length;
   if (more === 0) return alerts;
   const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} cannot run on any node.`;
   const about = 'tasks?state=pending&pendingReason=noSuchNode';
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
+}
+
+function describeUnschedulable(
+  state: ClusterState,
+  schedulingClass: SchedulingClass,
+  isExplained: boolean,
+): DetailedAlert | null {
+  const first = firstWaiting(schedulingClass);
+  if (first === null) return null;
+
+  const { placeable, run, queue } = schedulingClass;
+  const kind = run.type === 'handler' ? run.name : KINDS[run.type];
+  const tasks =
+    placeable === 1 ? `Task ${first.id}` : `${placeable.toLocaleString('en')} tasks of ${kind}`;
+  const advice = isExplained ? explain(state, first).unblock[0] : undefined;
+  const text = `${tasks} cannot run on any node. ${advice ?? ''}`;
+  const alert = createAlert(
+    'taskUnschedulable',
+    first.id,
+    text,
+    `tasks/${encodeURIComponent(first.id)}`,
+  );
+
+  const [lastLost] = [...state.nodes.values()]
+    .filter((node) => node.state === 'lost' && isSuitable(node, schedulingClass))
+    .sort((a, b) => b.updatedAt - a.updatedAt);
+  return { ...alert, facts: { queue, ...(lastLost && { lostNode: lastLost.id }) } };
 }
 
 export function computeNoNodeAlerts(pending: number): Alert[] {

@@ -31,6 +31,10 @@ export class HandoffCache {
     return this.#last === null ? null : this.#last.at + (nowMs - this.#receivedAt);
   }
 
+  get blockingQueues(): readonly string[] {
+    return this.#last?.blockingQueues ?? [];
+  }
+
   /** The silent sessions of the last handoff state; none if it is older than `withinMs`. */
   silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
     return this.#last === null || nowMs - this.#receivedAt > withinMs

@@ -53,6 +53,7 @@ import { NodeFailures } from './node-failures.js';
 import { recallPrefetched } from './prefetch-recalls.js';
 import { findBottleneck } from './queues/bottleneck.js';
 import { PauseActors } from './queues/pause-actors.js';
+import { listStoredBlockingQueues, StallWatch } from './queues/stall-watch.js';
 import { TaskUsages } from './task-usage.js';
 import { WaitSets } from './wait-sets.js';
 import { toStopRequest, type Watch, Watches } from './watches.js';
@@ -107,6 +108,7 @@ export class Leadership implements ControllerContext {
   readonly busy = new BusyNodes();
   readonly usage = new Map<NodeId, NodeUsage>();
   readonly taskUsage = new TaskUsages();
+  readonly stalls: StallWatch;
   /** The `bindAddress` in the last registration of each node with this leader. */
   readonly bindAddresses = new Map<NodeId, string | null | undefined>();
   /** The problems that each node has declared in its last registration with this leader. */
@@ -125,6 +127,8 @@ export class Leadership implements ControllerContext {
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
   diskLevel: DiskLevel = 'ample';
+  /** Set by the notifier while no channel can deliver its messages. The heartbeats then stop. */
+  isNobodyReachable = false;
   readonly #pauseActors = new PauseActors();
   readonly #controllers: readonly NamedController[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
@@ -142,6 +146,10 @@ export class Leadership implements ControllerContext {
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;
     this.time = new ClusterClock(clock, state.nowMs, handoffCache.clusterMs(nowMs));
+    this.stalls = new StallWatch((key) => host.storage.getState(key), this.time.nowMs(), [
+      ...handoffCache.blockingQueues,
+      ...listStoredBlockingQueues(state),
+    ]);
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
       {
@@ -216,8 +224,10 @@ export class Leadership implements ControllerContext {
         return;
       case 'finished':
         this.host.counts.finished(event);
-        if (event.outcome === 'succeeded' && event.ranMs !== null && isJob(event))
+        if (event.outcome === 'succeeded' && event.ranMs !== null && isJob(event)) {
           this.host.counts.attempts.count('succeeded', event.queue);
+          this.stalls.recordSuccess(event.queue, event.ranMs);
+        }
         this.waitSets.onTask(event.taskId, event.type);
         return;
       case 'tried':

@@ -1,6 +1,7 @@
 import type { Histogram } from '../../metrics/histogram.js';
 import { MetricsPage } from '../../metrics/page.js';
 import type { Clock } from '../../shared/clock.js';
+import type { AlertSources } from '../alerts/sources.js';
 import type { Replies } from '../api/http/replies.js';
 import type { HttpStats } from '../api/http/server.js';
 import type { BackupSchedule } from '../backup/schedule.js';
@@ -9,6 +10,7 @@ import type { Notifier } from '../notify/notifier.js';
 import type { TcpTransport } from '../peers/peers.js';
 import type { Replica } from '../replica/replica.js';
 import type { DiskWatch } from '../shared/disk-watch.js';
+import { addAlertMetrics } from './alerts.js';
 import { addBackupMetrics } from './backups.js';
 import { addLeaderMetrics } from './leader.js';
 import { addHttpMetrics, addPeerMetrics } from './network.js';
@@ -32,6 +34,7 @@ export interface MetricsSources {
   readonly backups: BackupSchedule | null;
   readonly storeBackups?: StoreBackups;
   readonly notifier?: Notifier;
+  readonly alertSources: AlertSources;
   readonly disk: DiskWatch;
   readonly version: string;
   readonly clock: Clock;
@@ -54,6 +57,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addProposalMetrics(page, replica);
   addLeaderMetrics(page, replica, clock);
   addBackupMetrics(page, replica, sources.backups, sources.storeBackups);
+  addAlertMetrics(page, sources.alertSources);
   addNotificationMetrics(page, replica, sources.notifier);
   addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
   addPeerMetrics(page, replica, sources.transport);

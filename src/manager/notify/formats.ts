@@ -4,7 +4,7 @@
  * inside a code block, where they interpret no markup and no mentions.
  */
 import { createHash } from 'node:crypto';
-import type { ChannelFormat, ChannelSettings } from '../../model/channel.js';
+import { type ChannelFormat, type ChannelSettings, FIRST_INCIDENT } from '../../model/channel.js';
 import { formatDuration } from '../../model/durations.js';
 import type { WallTime } from '../../model/time.js';
 import type { Message, MessageItem } from './message.js';
@@ -168,7 +168,8 @@ const NOT_ENDED = '0001-01-01T00:00:00Z';
 
 /**
  * Version 4 of Alertmanager's webhook (https://prometheus.io/docs/alerting/latest/configuration/),
- * as it is sent with `group_by: [cluster, severity]`. All items of the message have the same level.
+ * as it is sent with `group_by: [cluster, incident, severity]`. All items of the message have the
+ * same level and the same incident.
  *
  * Paging services keep one incident for each `groupKey`, and close the incident when the group's
  * `status` is `resolved`. So, like Alertmanager, we list all open problems of the group in each
@@ -177,12 +178,16 @@ const NOT_ENDED = '0001-01-01T00:00:00Z';
  */
 function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
   const { clusterId, cluster, manager, isTest, items } = message;
+  const incident = items[0]?.incident ?? FIRST_INCIDENT;
   const groupLabels = {
     ...(isTest && { alertname: 'test' }),
     cluster,
+    // The first incident has no label, so that an incident which 0.8.0 has opened can be closed.
+    ...(incident !== FIRST_INCIDENT && { incident: String(incident) }),
     ...(manager !== null && { manager }),
     severity: items[0]?.level === 'bad' ? 'critical' : 'warning',
   };
+
   const alerts = items.slice(0, MAX_JSON_ALERTS).map((item) => ({
     status: isOver(item) ? 'resolved' : 'firing',
     labels: { alertname: item.code, ...item.labels, ...groupLabels },
@@ -198,6 +203,7 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
       .digest('hex')
       .slice(0, 16),
   }));
+
   // The key has the cluster's id, so that an incident can still be closed after a renaming.
   const matchers = Object.entries({ ...groupLabels, cluster: clusterId }).map(
     ([name, value]) => `${name}=${JSON.stringify(value)}`,

@@ -1,5 +1,4 @@
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { Alert } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
 import {
   type Channel,
@@ -12,14 +11,16 @@ import { toWallTime } from '../../model/dates.js';
 import { nodeId } from '../../model/ids.js';
 import { isRollingOut } from '../../model/service.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { computeAlerts } from '../alerts/alerts.js';
+import { hasRule } from '../../model/versions.js';
+import { computeDetailedAlerts } from '../alerts/alerts.js';
+import { listSuitableNodes } from '../alerts/service-causes.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { createMessage, isMuted, type NotifierContext } from './context.js';
 import { Courier } from './courier.js';
 import { formatRequest, HEARTBEAT } from './formats.js';
 import { createTestItem, type MessageItem, toItem } from './message.js';
 import { Outbox, summarizeProblems } from './outbox.js';
-import { type Observation, type Report, toProblemKey } from './problems.js';
+import { listReports, type Observation, type Report, toProblemKey } from './problems.js';
 
 /**
  * A new leader says nothing for this long, because workers and managers are still reconnecting. A
@@ -29,8 +30,8 @@ const SETTLING_MS = 10_000;
 const HEARTBEAT_MS = 60_000;
 /** Timers fire a little early or late, and a heartbeat should not miss its round because of that. */
 const TOLERANCE_MS = 1000;
-/** So many nodes, services or queues with the same alert are tracked one by one. */
-const MAX_NAMED = 1000;
+/** If no channel has been reachable for this long, the heartbeats stop. */
+const UNREACHABLE_MS = 10 * 60_000;
 /** In a very large cluster the alerts are computed less often, so that they take only this share of the time. */
 const MAX_BUSY_SHARE = 0.02;
 const MAX_PAUSE_MS = 30_000;
@@ -68,8 +69,16 @@ export class LeaderNotifier {
     for (const [name, line] of this.#lines)
       if (channels.get(name)?.revision !== line.revision) this.#drop(name);
     if (clock.nowMs() - this.leadership.startedAt < SETTLING_MS) return [];
+
     const active = [...channels.values()].filter(hasTarget);
-    const seen = active.some(({ format }) => format !== 'heartbeat') ? this.#observe() : null;
+    const messageLines = active
+      .filter(({ format }) => format !== 'heartbeat')
+      .map((channel) => this.#getLine(channel));
+    const hasMessageChannel = messageLines.length > 0;
+    this.leadership.isNobodyReachable =
+      hasMessageChannel && messageLines.every((line) => this.#isUnreachable(line));
+
+    const seen = hasMessageChannel ? this.#observe() : null;
     const toDate = (at: ClusterTime) => toWallTime(state.clockSegments, at);
     return active.map(async (channel) => {
       const line = this.#getLine(channel);
@@ -133,16 +142,26 @@ export class LeaderNotifier {
     return line;
   }
 
+  /** Whether the channel has been failing for ten minutes, and has a message that it cannot deliver. */
+  #isUnreachable({ outbox }: Line): boolean {
+    const { sources, dateMs } = this.#context;
+    const failingMs = dateMs() - (outbox.courier.last?.failingSince ?? dateMs());
+    if (failingMs < UNREACHABLE_MS || isMuted(this.#context)) return false;
+
+    return listReports(outbox.problems, sources.replica.clusterMs()).length > 0;
+  }
+
   /** Returns null if it is too early to compute the alerts again. */
   #observe(): Observation | null {
     const { sources, clock } = this.#context;
     const { replica } = sources;
     const startedAt = clock.nowMs();
     if (startedAt < this.#observeAt) return null;
-    const alerts = computeAlerts(sources, { maxNamed: MAX_NAMED });
+    const alerts = computeDetailedAlerts(sources);
     this.#observeAt =
       startedAt + Math.min((clock.nowMs() - startedAt) / MAX_BUSY_SHARE, MAX_PAUSE_MS);
-    const keys = new Set(alerts.map(toProblemKey));
+
+    const keys = new Set(alerts.flatMap((alert) => [toProblemKey(alert), alert.code]));
     // A dead node cannot report its low disk. But if it was stopped on purpose, its problem is over.
     const lost = new Set(
       alerts.filter(({ code, level }) => code === 'nodeLost' && level === 'bad').map(toProblemKey),
@@ -151,8 +170,9 @@ export class LeaderNotifier {
       nowMs: replica.clusterMs(),
       alerts,
       observingSince: this.#startedAt,
-      isHidden: ({ alert }) =>
-        lost.has(toProblemKey(alert)) || isHidden(replica.state, keys, alert),
+      isHidden: (problem) =>
+        lost.has(toProblemKey(problem.alert)) || isHidden(replica.state, keys, problem),
+      storesIncidents: hasRule(replica.state, 'problemDetails'),
       isMuted: isMuted(this.#context),
     };
   }
@@ -163,6 +183,9 @@ export class LeaderNotifier {
     const nowMs = clock.nowMs();
     if (line.isBeating || !courier.isReady) return;
     if (nowMs - line.heartbeatAt < HEARTBEAT_MS - TOLERANCE_MS) return;
+    // The monitor that misses the heartbeat is the last way in which we can reach a person.
+    if (this.leadership.isNobodyReachable) return;
+
     line.isBeating = true;
     // A linearizable read succeeds only if a majority of the managers still follows this leader.
     const hasMajority = await sources.replica.read().then(
@@ -215,17 +238,30 @@ function noteRemoval(state: ClusterState, { problem }: Report, item: MessageItem
   return { ...item, text: `${item.text} The node has not come back, and has been removed.` };
 }
 
-/** Whether this alert could not appear at the moment, even if its cause were still there. */
+/**
+ * Whether the problem's alert could not appear at the moment, even if its cause were still there.
+ * `current` has the keys and the codes of the current alerts.
+ */
 function isHidden(
   state: ClusterState,
-  keys: ReadonlySet<string>,
-  { code, subject }: Alert,
+  current: ReadonlySet<string>,
+  { key, alert }: Problem,
 ): boolean {
-  if (code === 'taskUnschedulable') return keys.has('noNodeReady');
+  const { code, subject } = alert;
+  if (code === 'taskUnschedulable') {
+    // Release 0.8.0 had one problem for all queues, which must not look solved after an upgrade.
+    const standsForAllQueues = key === code;
+    return current.has('noNodeReady') || (standsForAllQueues && current.has(code));
+  }
+
   const kind = ALERT_KINDS[code].subject;
   if (kind === 'manager' && code !== 'backupFailing')
-    return keys.has(toProblemKey({ code: 'managerSilent', subject }));
-  // A service that is being updated has no alert, although the update may not repair the service.
+    return current.has(toProblemKey({ code: 'managerSilent', subject }));
+
   const service = kind === 'service' ? state.services.byId.get(subject ?? '') : undefined;
-  return service !== undefined && service.replicas !== 0 && isRollingOut(service);
+  if (service === undefined || service.replicas === 0) return false;
+  // The dead node of a global service is removed after a day, but that does not repair the service.
+  const hasNoNodeLeft = service.replicas === null && listSuitableNodes(state, service).length === 0;
+  // A service has no alert at the start of an update, although the update may not repair the service.
+  return isRollingOut(service) || (hasNoNodeLeft && alert.facts?.isDown === true);
 }

@@ -2,7 +2,13 @@
 import type { Alert } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
-import { getAnnounced, type News, OVERFLOW_KEY, type Report } from './problems.js';
+import {
+  getAnnounced,
+  getLastingSubject,
+  type News,
+  OVERFLOW_KEY,
+  type Report,
+} from './problems.js';
 
 export interface Message {
   readonly clusterId: string;
@@ -27,12 +33,14 @@ export interface MessageItem extends Pick<Alert, 'level' | 'text'> {
   readonly endedAt: WallTime | null;
   /** The command to run next. */
   readonly command: string;
+  /** See `Problem.incident`. */
+  readonly incident?: number | undefined;
 }
 
 export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): MessageItem {
-  const { key, alert, since, phase, quietSince } = report.problem;
-  const kind = ALERT_KINDS[alert.code].subject;
-  const { subject } = alert;
+  const { key, alert, since, phase, quietSince, incident } = report.problem;
+  const kind = alert.facts?.queue === undefined ? ALERT_KINDS[alert.code].subject : 'queue';
+  const subject = getLastingSubject(alert);
   const hasSubject = kind !== null && subject !== null && key.endsWith(` ${subject}`);
   const prefix = key.endsWith(OVERFLOW_KEY) ? 'There are too many problems to list, such as: ' : '';
   return {
@@ -44,6 +52,7 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
     since: toDate(since),
     endedAt: phase === 'ended' && quietSince !== null ? toDate(quietSince) : null,
     command: getNextCommand(alert),
+    incident,
   };
 }
 

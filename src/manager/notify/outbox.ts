@@ -2,13 +2,13 @@ import { acceptsAlert, type Channel, type Problem } from '../../model/channel.js
 import type { ClusterTime } from '../../model/time.js';
 import type { Courier } from './courier.js';
 import { formatRequest } from './formats.js';
+import { assignIncidents, selectOneIncident } from './incidents.js';
 import type { Message } from './message.js';
 import {
   listReports,
   markDelivered,
   type Observation,
   type Report,
-  selectOneLevel,
   updateProblems,
 } from './problems.js';
 
@@ -41,15 +41,19 @@ export class Outbox {
     const alerts = seen.alerts.filter((alert) => acceptsAlert(channel, alert));
     // If a code has been excluded since, its problems must not be announced as resolved.
     const accepted = this.problems.filter(({ alert }) => acceptsAlert(channel, alert));
+
     // A paging service wakes nobody for an incident that has been acknowledged, and a warning can stay
     // open for months. So in Alertmanager's format, warnings and outages never share a message.
     const separatesLevels = channel.format === 'alertmanager';
     this.problems = updateProblems(accepted, { ...seen, alerts }, { separatesLevels });
+    if (separatesLevels && seen.storesIncidents) this.problems = assignIncidents(this.problems);
+
     const due = seen.isMuted ? [] : listReports(this.problems, nowMs);
-    const reports = separatesLevels ? selectOneLevel(due) : due;
+    const reports = separatesLevels ? selectOneIncident(due) : due;
     this.#dueSince = reports.length === 0 ? null : (this.#dueSince ?? nowMs);
     if (this.#dueSince === null || !this.courier.isReady) return;
     if (nowMs - this.#dueSince < GATHER_MS || nowMs - this.#sentAt < MIN_INTERVAL_MS) return;
+
     const { error } = await this.courier.deliver(formatRequest(channel, toMessage(reports)));
     if (error !== null) return;
     this.problems = markDelivered(this.problems, reports, nowMs);
@@ -64,5 +68,12 @@ export class Outbox {
  */
 export const summarizeProblems = (problems: readonly Problem[]): string =>
   JSON.stringify(
-    problems.map(({ key, phase, announced, quietSince }) => [key, phase, announced, quietSince]),
+    problems.map(({ key, phase, announced, quietSince, down, incident }) => [
+      key,
+      phase,
+      announced,
+      quietSince,
+      down,
+      incident,
+    ]),
   );

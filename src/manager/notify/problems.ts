@@ -13,14 +13,16 @@
  * An open or ended problem stays in the list until the receiver has accepted a message about its
  * end. So if a receiver is down during a whole incident, it will hear of the incident afterwards.
  */
-import type { Alert } from '../../model/alert.js';
+import { type Alert, type DetailedAlert, withoutFacts } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import type { Problem } from '../../model/channel.js';
+import type { Downtime, Problem } from '../../model/channel.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const MINUTE_MS = 60_000;
 const LASTING_MS = MINUTE_MS;
 const QUIET_MS = 5 * MINUTE_MS;
+/** A new leader needs this long to see every alert again. `proxySilent` takes longest. */
+const RELEARN_MS = MINUTE_MS;
 const REPEAT_MS = 24 * 60 * MINUTE_MS;
 /** A problem that was announced more recently than this is left out of the daily reminder. */
 const MIN_REMINDER_MS = 60 * MINUTE_MS;
@@ -28,16 +30,30 @@ const FLAPPING = { appearances: 3, withinMs: 10 * MINUTE_MS, totalMs: 5 * MINUTE
 /** If there are more problems than this, the further ones share one entry. */
 export const MAX_PROBLEMS = 2000;
 export const OVERFLOW_KEY = 'further problems';
+const DOWN_PREFIX = 'down: ';
 /** Changes beyond this number wait for the next message. */
 const MAX_CHANGES = 500;
 const MAX_TEXT_BYTES = 600;
 
-/** Alerts with the same key are the same problem, whatever their texts and codes are. */
-export function toProblemKey({ code, subject }: Pick<Alert, 'code' | 'subject'>): string {
+type AlertIdentity = Pick<DetailedAlert, 'code' | 'subject' | 'facts'>;
+
+/** The name that stays the same for as long as the alert's problem lasts, or null if there is none. */
+export function getLastingSubject({ code, subject, facts }: AlertIdentity): string | null {
   const kind = ALERT_KINDS[code].subject;
+  if (kind === 'task' || kind === 'workflow') return facts?.queue ?? null;
   // The subject of `backupFailing` is the manager that makes the backups, which a failover changes.
-  if (subject === null || kind === 'task' || kind === 'workflow' || code === 'backupFailing')
-    return code;
+  return code === 'backupFailing' ? null : subject;
+}
+
+/** Alerts with the same key are the same problem, whatever their texts and codes are. */
+export function toProblemKey(alert: AlertIdentity): string {
+  const { code } = alert;
+  const subject = getLastingSubject(alert);
+  if (subject === null) return code;
+  // A stray task can stay in its queue for weeks, and must not hide that the other tasks there fail.
+  if (code === 'taskUnschedulable') return `no node for queue ${subject}`;
+
+  const kind = ALERT_KINDS[code].subject;
   const isOneProblem =
     kind === 'node' || kind === 'service' || kind === 'queue' || kind === 'volume';
   return `${isOneProblem ? kind : code} ${subject}`;
@@ -46,15 +62,17 @@ export function toProblemKey({ code, subject }: Pick<Alert, 'code' | 'subject'>)
 export interface Observation {
   readonly nowMs: ClusterTime;
   /** The current alerts that the channel accepts, worst first. */
-  readonly alerts: readonly Alert[];
+  readonly alerts: readonly DetailedAlert[];
   /**
    * When this manager began to observe. A new leader does not know at once whether a disk is still
-   * low, so it does not trust the quiet minutes that its predecessor has counted.
+   * low, so it watches for a minute before it announces the end of any problem.
    */
   readonly observingSince: ClusterTime;
   /** Whether a problem cannot be seen at the moment, like the low disk of a dead manager. */
   isHidden(problem: Problem): boolean;
   readonly isMuted: boolean;
+  /** Set if the numbers of incidents can be stored. Otherwise all outages share one incident. */
+  readonly storesIncidents?: boolean;
 }
 
 /**
@@ -66,22 +84,69 @@ export function updateProblems(
   seen: Observation,
   { separatesLevels = false } = {},
 ): Problem[] {
-  const known = new Set(problems.map(({ key }) => key));
-  const alerts = new Map<string, Alert>();
-  for (const alert of seen.alerts) {
-    const prefix = separatesLevels && alert.level === 'warn' ? 'warning: ' : '';
-    let key = prefix + toProblemKey(alert);
-    if (!known.has(key) && known.size >= MAX_PROBLEMS) key = prefix + OVERFLOW_KEY;
-    known.add(key);
-    if (!alerts.has(key)) alerts.set(key, { ...alert, text: shorten(alert.text) });
-  }
+  const alerts = pickWorstAlerts(problems, seen.alerts, separatesLevels);
+  if (separatesLevels && seen.storesIncidents) separateDowntimes(problems, alerts);
+
   const updated = problems.flatMap((problem) => {
     const alert = alerts.get(problem.key);
     alerts.delete(problem.key);
     return alert ? withAlert(problem, alert, seen) : (withoutAlert(problem, seen) ?? []);
   });
   for (const [key, alert] of alerts) updated.push(createProblem(key, alert, seen.nowMs));
-  return updated;
+
+  return updated.map((problem) => {
+    const { down: _, ...rest } = problem;
+    const down = updateDowntime(problem, seen.nowMs);
+    return down === null ? rest : { ...rest, down };
+  });
+}
+
+const isDown = (alert: DetailedAlert | undefined): boolean => alert?.facts?.isDown === true;
+
+/** Returns the worst alert for the key of each problem. */
+function pickWorstAlerts(
+  problems: readonly Problem[],
+  worstFirst: readonly DetailedAlert[],
+  separatesLevels: boolean,
+): Map<string, DetailedAlert> {
+  const known = new Set(problems.map(({ key }) => key));
+  const alerts = new Map<string, DetailedAlert>();
+  for (const alert of worstFirst) {
+    const prefix = separatesLevels && alert.level === 'warn' ? 'warning: ' : '';
+    let key = prefix + toProblemKey(alert);
+    if (!known.has(key) && known.size >= MAX_PROBLEMS) key = prefix + OVERFLOW_KEY;
+    known.add(key);
+
+    const isWorst = !alerts.has(key) || (isDown(alert) && !isDown(alerts.get(key)));
+    if (isWorst) alerts.set(key, { ...alert, text: shorten(alert.text) });
+  }
+  return alerts;
+}
+
+/**
+ * Somebody may have acknowledged the incident of a service that has two of its three instances. If
+ * that service then goes down, the downtime becomes a problem of its own, which can page again.
+ */
+function separateDowntimes(problems: readonly Problem[], alerts: Map<string, DetailedAlert>): void {
+  for (const { key, announced, down } of problems) {
+    const alert = alerts.get(key);
+    const wasAnnouncedAsMilder = announced !== null && down?.isAnnounced !== true;
+    if (alert === undefined || !isDown(alert) || !wasAnnouncedAsMilder) continue;
+    if (key.startsWith(DOWN_PREFIX)) continue;
+
+    alerts.set(DOWN_PREFIX + key, alert);
+    alerts.set(key, withoutFacts(alert));
+  }
+}
+
+/** An announced downtime outlasts a short recovery, so that a service which flaps is announced once. */
+function updateDowntime({ alert, quietSince, down }: Problem, nowMs: ClusterTime): Downtime | null {
+  if (quietSince === null && isDown(alert))
+    return { since: nowMs, isAnnounced: false, ...down, endedAt: null };
+  if (down?.isAnnounced !== true) return null;
+
+  const endedAt = down.endedAt ?? nowMs;
+  return nowMs - endedAt >= QUIET_MS ? null : { ...down, endedAt };
 }
 
 function shorten(text: string): string {
@@ -89,7 +154,7 @@ function shorten(text: string): string {
   return read < text.length ? `${text.slice(0, read)}…` : text;
 }
 
-const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem => ({
+const createProblem = (key: string, alert: DetailedAlert, nowMs: ClusterTime): Problem => ({
   key,
   alert,
   since: nowMs,
@@ -102,7 +167,7 @@ const createProblem = (key: string, alert: Alert, nowMs: ClusterTime): Problem =
   announced: null,
 });
 
-function withAlert(before: Problem, alert: Alert, seen: Observation): Problem {
+function withAlert(before: Problem, alert: DetailedAlert, seen: Observation): Problem {
   const { nowMs } = seen;
   const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
   // During an update, a service shows its warnings but not its outage. That is no improvement.
@@ -145,12 +210,13 @@ function withoutAlert(before: Problem, seen: Observation): Problem | null {
   const quietSince = before.quietSince ?? nowMs;
   const problem = { ...before, quietSince, badSince: null };
   if (before.phase === 'pending') return nowMs - quietSince > FLAPPING.withinMs ? null : problem;
-  const hasEnded = nowMs - Math.max(quietSince, observingSince) >= QUIET_MS;
+  const hasEnded = nowMs - quietSince >= QUIET_MS && nowMs - observingSince >= RELEARN_MS;
   return hasEnded ? { ...problem, phase: 'ended' } : problem;
 }
 
 /**
- * What a message says about a problem. `worse`: a warning that was announced has become `bad`.
+ * What a message says about a problem. `worse`: a warning that was announced has become `bad`, or
+ * a subject that still worked in part has gone down altogether.
  * `better`: the outage is over, but a warning keeps the problem open. `missed`: the problem has
  * ended before its beginning could be delivered. `unchanged`: only receivers that expect the whole
  * list in each message are told.
@@ -189,19 +255,16 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
   return reports.filter(({ news }, index) => index < MAX_CHANGES || news === 'unchanged');
 }
 
-/** Keeps the reports of a single level. If any outage has changed, the warnings wait for the next message. */
-export function selectOneLevel(reports: readonly Report[]): Report[] {
-  const isBad = (report: Report): boolean => getAnnounced(report).level === 'bad';
-  const hasOutageChanged = reports.some((report) => report.news !== 'unchanged' && isBad(report));
-  return reports.filter((report) => isBad(report) === hasOutageChanged);
-}
-
 function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
-  const { phase, announced, badSince, warnSince, quietSince } = problem;
+  const { phase, announced, badSince, warnSince, quietSince, down } = problem;
   if (phase === 'ended') return announced === null ? 'missed' : 'ended';
   if (announced === null) return 'new';
+
   if (announced.level === 'warn' && badSince !== null && nowMs - badSince >= LASTING_MS)
     return 'worse';
+  const hasGoneDown = down?.isAnnounced === false && nowMs - down.since >= LASTING_MS;
+  if (hasGoneDown) return 'worse';
+
   // A low disk can keep a node's problem open for months. If that node dies and returns, the receiver
   // must hear that the outage is over, and later must hear of the node's next death.
   const hasEased = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
@@ -226,7 +289,10 @@ export function markDelivered(
     if (report === undefined || report.news === 'unchanged') return problem;
     if (report.problem.phase === 'ended')
       return problem.phase === 'ended' ? [] : createProblem(problem.key, problem.alert, nowMs);
-    return { ...problem, announced: { ...getAnnounced(report), at: nowMs } };
+
+    const announced = { ...getAnnounced(report), at: nowMs };
+    const { down } = report.problem;
+    return { ...problem, announced, ...(down && { down: { ...down, isAnnounced: true } }) };
   });
 }
 

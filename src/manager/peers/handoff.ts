@@ -31,8 +31,16 @@ export function decodeHandoff(payload: Uint8Array): HandoffState | null {
     !raw.silent.every(isCount)
   )
     return null;
-  const handoff = { term: raw.term as Term, at: raw.at, silent: raw.silent as Session[] };
-  return isCount(raw.lagMs) ? { ...handoff, lagMs: raw.lagMs } : handoff;
+
+  return {
+    term: raw.term as Term,
+    at: raw.at,
+    silent: raw.silent as Session[],
+    ...(isCount(raw.lagMs) && { lagMs: raw.lagMs }),
+    ...(Array.isArray(raw.blockingQueues) && {
+      blockingQueues: raw.blockingQueues.filter((name) => typeof name === 'string'),
+    }),
+  };
 }
 
 const isDigest = (digest: Partial<StateDigest> | null): boolean =>

@@ -27,6 +27,8 @@ export interface HandoffState {
   readonly silent: readonly Session[];
   /** How many milliseconds the leader sent this late. Absent if it was on time. */
   readonly lagMs?: number;
+  /** The queues whose hung attempts keep other tasks from starting. Absent if there are none. */
+  readonly blockingQueues?: readonly string[];
 }
 
 /** The digest of a manager's logical state at one revision. Hashes are 32 hex digits. */

@@ -62,7 +62,7 @@ t.test(
     const config = {
       route: {
         receiver: 'ops',
-        group_by: ['cluster', 'severity'],
+        group_by: ['cluster', 'incident', 'severity'],
         group_wait: '1s',
         group_interval: '1s',
       },
@@ -95,7 +95,9 @@ t.test(
       [item('w1'), item('w2')],
       [item('w3', { code: 'nodeDiskLow', level: 'warn' })],
       [item('w1', ended), item('w2', { news: 'unchanged' })],
+      [item('w4', { incident: 2 })],
       [item('w2', ended)],
+      [item('w4', { ...ended, incident: 2 })],
     ];
     for (const [step, items] of steps.entries()) {
       const ours = toRequest('alertmanager', 'shop', items);

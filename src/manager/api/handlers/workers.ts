@@ -200,12 +200,18 @@ export function workerHandlers(options: HandlersOptions) {
         if (body.usage === undefined) return { verdicts: [], revision };
         leadership.usage.set(node.id, body.usage);
         leadership.taskUsage.record(node, body.taskUsage, Math.round(clock.wallMs()));
+        leadership.stalls.recordUsage(node, body.taskUsage ?? [], leadership.time.nowMs());
         return {
           verdicts: [],
           usageIntervalMs: Math.max(USAGE_INTERVAL_MS, nodes.size * USAGE_MS_PER_NODE),
           ...(await leadership.images.judge(body.images ?? [])),
           revision,
         };
+      }
+
+      for (const item of body.items) {
+        const showsProgress = item.state === 'running' && (item.progress ?? item.write) != null;
+        if (showsProgress) leadership.stalls.recordProgress(node, item, leadership.time.nowMs());
       }
       if (body.runTimes !== undefined)
         leadership.placement.scheduler.prefetcher.record(

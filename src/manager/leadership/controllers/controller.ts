@@ -21,6 +21,7 @@ import type { HandoffCache } from '../handoff-cache.js';
 import type { LeaderCounts } from '../leader-counts.js';
 import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
+import type { StallWatch } from '../queues/stall-watch.js';
 import type { Watches } from '../watches.js';
 
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
@@ -72,6 +73,7 @@ export interface ControllerContext {
   readonly time: ClusterClock;
   readonly liveness: Liveness;
   readonly watches: Watches;
+  readonly stalls: StallWatch;
   /** The last measurement of each node that is not lost. Workers send one when they register. */
   readonly usage: ReadonlyMap<NodeId, NodeUsage>;
   readonly handoffCache: HandoffCache;

@@ -35,7 +35,7 @@ export function leaseController(context: ControllerContext): Controller {
 const HANDOFF_INTERVAL_MS = 250;
 
 /** Sends the other managers what the next leader needs, and how late this leader runs. */
-export function handoffController({ host, term, liveness }: ControllerContext): Controller {
+export function handoffController({ host, term, liveness, stalls }: ControllerContext): Controller {
   let dueAt = Number.POSITIVE_INFINITY;
   return {
     intervalMs: HANDOFF_INTERVAL_MS,
@@ -45,8 +45,15 @@ export function handoffController({ host, term, liveness }: ControllerContext): 
       const overdueMs = now.monotonic - dueAt - host.config.timing.tickMs;
       const lagMs = Math.round(Math.min(overdueMs, host.tickLateMs()));
       dueAt = now.monotonic + HANDOFF_INTERVAL_MS;
-      const handoff = { term, at: now.cluster, silent: liveness.silent(now.monotonic) };
-      host.sendHandoff(lagMs > 0 ? { ...handoff, lagMs } : handoff);
+
+      const blockingQueues = stalls.listForHandoff(now.cluster);
+      host.sendHandoff({
+        term,
+        at: now.cluster,
+        silent: liveness.silent(now.monotonic),
+        ...(lagMs > 0 && { lagMs }),
+        ...(blockingQueues.length > 0 && { blockingQueues }),
+      });
       return [];
     },
   };

@@ -160,7 +160,7 @@ t.test('a failover neither repeats a delivered message nor loses an undelivered 
   await c.elapse(5);
   await c.sim.wait(c.sim.boot(old));
   await c.elapse(285);
-  t.same(c.headings(), [['PROBLEM: node w1']], 'the new leader does not know of the end yet');
+  t.same(c.headings(), [['PROBLEM: node w1']], 'five minutes have not passed yet');
   await c.elapse(40);
   c.responses.clear();
   await c.elapse(70);

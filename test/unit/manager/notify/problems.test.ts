@@ -127,7 +127,13 @@ t.test('a problem that comes back while its end is on the way is announced again
 
 t.test('no end is announced before it can be known', async (t) => {
   const watch = new Watch().see(100, LOST).see(290).set({ observingSince: 390_000 }).see(900);
-  t.same(watch.messages.at(-1), '690 ended node w1', 'a new leader counts five minutes itself');
+  t.same(watch.messages.at(-1), '450 ended node w1', 'a new leader watches for a minute');
+  const early = new Watch().see(100, LOST).see(120).set({ observingSince: 220_000 }).see(900);
+  t.same(
+    early.messages.at(-1),
+    '400 ended node w1',
+    'a failover does not restart the five minutes',
+  );
   t.equal(new Watch().see(100, LOST).set({ isHidden: true }).see(900).messages.length, 1);
 });
 

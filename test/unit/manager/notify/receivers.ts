@@ -1,7 +1,16 @@
 import type { Response } from '../../../../src/manager/notify/send.js';
+import type { Timing } from '../../../../src/manager/shared/config.js';
 import type { ChannelDefinition } from '../../../../src/protocol/schemas/channels.js';
+import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
 import { ServiceCluster } from '../../services/helpers.js';
 import { VirtualCluster } from '../helpers.js';
+
+export const PROGRAM: Partial<TaskRequest> = { run: { type: 'exec', argv: ['encode'] } };
+/** This is shorter than the lease of a node. */
+const SKIP_STEP_MS = 4000;
+
+/** PERF: ticks take most of the time of a long story, and a single manager needs few of them. */
+export const RARE_TICKS = { tickMs: 4000 };
 
 interface Received {
   readonly channel: string;
@@ -17,16 +26,27 @@ export class NotifyingCluster {
   /** How the receiver of a channel responds. The default is the status 200. */
   readonly responses = new Map<string, Response | 'hangs' | 'refuses'>();
   services!: ServiceCluster;
+  /** What the tasks do while `skip` lets time pass. */
+  everyMinute: (minute: number) => Promise<unknown> = async () => {};
+  #minute = 0;
 
-  static async open(managers = 1): Promise<NotifyingCluster> {
+  static async open(managers = 1, timing: Partial<Timing> = {}): Promise<NotifyingCluster> {
     const cluster = new NotifyingCluster();
     const sim = await VirtualCluster.open({
       managers,
+      timing,
       send: (manager) => (target, request, signal) =>
         cluster.#receive(manager, target.url, request.body, signal),
     });
     cluster.services = new ServiceCluster(sim);
     await cluster.add('ops');
+    return cluster;
+  }
+
+  /** Opens a cluster with the worker w1, which has two slots. */
+  static async openWithWorker(timing: Partial<Timing> = RARE_TICKS): Promise<NotifyingCluster> {
+    const cluster = await NotifyingCluster.open(1, timing);
+    await cluster.services.join('w1', 'a', 2);
     return cluster;
   }
 
@@ -42,6 +62,91 @@ export class NotifyingCluster {
   elapse(seconds: number): Promise<void> {
     const { services } = this;
     return (services.workers.size > 0 ? services : services.sim).elapse(seconds * 1000);
+  }
+
+  /** Like `elapse`, but much cheaper, because the workers react only every few seconds. */
+  async skip(minutes: number): Promise<void> {
+    const { services, sim } = this;
+    const endAt = services.nowMs + minutes * 60_000;
+    while (services.nowMs < endAt) {
+      await sim.elapse(Math.min(SKIP_STEP_MS, endAt - services.nowMs));
+      await services.elapse(1);
+
+      const minute = Math.floor(services.nowMs / 60_000);
+      if (minute > this.#minute) await this.everyMinute(minute);
+      this.#minute = minute;
+    }
+  }
+
+  /** Submits tasks, by default to the queue `work`. A task that starts runs until the test ends it. */
+  async submit(count: number, request: Partial<TaskRequest> = {}): Promise<void> {
+    for (let task = 0; task < count; task++)
+      await this.sim.wait(this.sim.submit(this.sim.leader, request));
+    await this.elapse(0.2);
+  }
+
+  setQueue(body: object, id = 'work') {
+    return this.services.call('upsertQueue', { params: { id }, body });
+  }
+
+  listRunning() {
+    return [...this.services.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+  }
+
+  async finishAll(): Promise<void> {
+    for (const { taskId } of this.listRunning()) await this.services.crash(taskId, 0);
+  }
+
+  /** Sends the same report for each running handler. */
+  async reportAll(item: object): Promise<void> {
+    for (const worker of this.services.workers.values())
+      for (const { taskId, epoch, run } of worker.attempts.values())
+        if (run.type === 'handler')
+          await this.services.report(worker, [{ taskId, epoch, ...item }]);
+  }
+
+  reportProgress(row: number): Promise<void> {
+    return this.reportAll({
+      state: 'running',
+      progress: { fraction: null, message: `row ${row}` },
+    });
+  }
+
+  /** With null, the workers say that they cannot measure their tasks. */
+  async reportCpu(cpuMillis: number | null): Promise<void> {
+    const usage = { cpuMillis: 0, totalCpuMillis: 1, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
+    const used = cpuMillis === null ? undefined : { cpuMillis, memoryMiB: 1, anonymousMiB: 1 };
+    for (const { id, session, attempts } of this.services.workers.values()) {
+      const taskUsage = [...attempts.values()].map(({ taskId, epoch }) => ({
+        taskId,
+        epoch,
+        used,
+      }));
+      await this.services.call('reportNode', {
+        params: { id },
+        body: { session, items: [], usage, taskUsage },
+      });
+    }
+  }
+
+  async stopWorker(id: string): Promise<void> {
+    await this.services.call('drainNode', { params: { id }, body: {} });
+    this.services.kill(id);
+  }
+
+  /** Kills the leader and starts it again. The workers keep their attempts, and join the next leader. */
+  async restartLeader(): Promise<void> {
+    const { sim, services } = this;
+    const old = sim.leader;
+    const elect = () => sim.until(() => sim.leading !== null, 'there is a leader', 30_000);
+
+    sim.crash(old);
+    if (sim.managers.length > 1) await elect();
+    await sim.wait(sim.boot(old));
+    await elect();
+
+    for (const { id, capacity, capabilities } of [...services.state.nodes.values()])
+      if (services.workers.has(id)) await services.join(id, 'a', capacity.slots, { capabilities });
   }
 
   to(channel: string): Received[] {

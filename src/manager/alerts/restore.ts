@@ -1,0 +1,27 @@
+import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type Alert, createAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import type { ClusterTime } from '../../model/time.js';
+
+const MAX_PAUSE_MS = 3_600_000;
+
+/** A restored cluster starts paused, and the last step of a recovery is easy to forget. */
+export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTime): Alert[] {
+  const pausedMs = nowMs - (state.paused.get(ALL_SERVICES) ?? nowMs);
+  if (pausedMs < MAX_PAUSE_MS || isDrill(state)) return [];
+
+  const text = `The cluster was restored from a backup ${formatDuration(pausedMs)} ago, and is still paused. No task or service will start until you run quorate resume.`;
+  return [createAlert('restoreNotResumed', null, text, 'queues')];
+}
+
+/**
+ * A drill makes an independent copy. But such a copy can become the real cluster, and be restored with
+ * `--take-over` a year later. Only that kind of restore leaves the channels of the backup switched on.
+ */
+function isDrill({ access, notifications, recorder }: ClusterState): boolean {
+  const hasKeptChannel = [...notifications.channels.values()].some(
+    ({ isCopy, revision }) => !isCopy && revision < recorder.timelineStart,
+  );
+  return access.copyOf !== undefined && !hasKeptChannel;
+}

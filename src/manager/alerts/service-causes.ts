@@ -1,0 +1,102 @@
+/* Tells whether a service lacks its instances for a harmless reason, or because something is broken. */
+import { type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
+import { isOffApplicationNode, isSuitable } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { getVersion, type Service, toInstanceSpec } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { isStoppedOnPurpose } from '../members/targets.js';
+import type { ServiceStatus } from '../summaries/services.js';
+
+/** The first replacement of a failed instance is created within this time. */
+const MAX_BACKOFF_MS = 60_000;
+
+type Cause = 'lastNodeLost' | 'startOverdue' | 'recycling';
+
+export interface DiagnosedService extends ServiceStatus {
+  /** Set if the counts of the service's instances would give a wrong impression. */
+  readonly cause: Cause | null;
+}
+
+export function findCause(
+  state: ClusterState,
+  service: Service,
+  status: ServiceStatus,
+  nowMs: ClusterTime,
+): Cause | null {
+  const { desired, healthy } = status.counts;
+
+  const isGlobalWithoutNode = service.replicas === null && desired === 0 && healthy === 0;
+  if (isGlobalWithoutNode && hasLostLastNode(state, service)) return 'lastNodeLost';
+
+  const isDownInUpdate = status.state === 'updating' && desired > 0 && healthy === 0;
+  if (isDownInUpdate && isStartOverdue(state, service, nowMs)) return 'startOverdue';
+
+  const isDegraded = status.state === 'degraded';
+  return isDegraded && isOnlyRecycling(state, service, desired, nowMs) ? 'recycling' : null;
+}
+
+/** The nodes on which the service could run if they were ready. */
+export function listSuitableNodes({ nodes }: ClusterState, service: Service): NodeEntry[] {
+  const spec = toInstanceSpec(service, getVersion(service));
+  return [...nodes.values()].filter(
+    (node) => isSuitable(node, spec) && !isOffApplicationNode(node, spec),
+  );
+}
+
+/** For a global service without any node: whether the last node died, instead of leaving on purpose. */
+function hasLostLastNode(state: ClusterState, service: Service): boolean {
+  const [last] = listSuitableNodes(state, service).sort((a, b) => b.updatedAt - a.updatedAt);
+  return last?.state === 'lost' && !isStoppedOnPurpose(last);
+}
+
+/** For a service that is being updated: whether the new version has used up its declared time to start. */
+function isStartOverdue(state: ClusterState, service: Service, nowMs: ClusterTime): boolean {
+  const { rollout, update, version } = service;
+  if (nowMs - rollout.startedAt < update.healthyDeadline) return false;
+
+  // An image's own check can declare a longer start period, which only the worker knows. The worker
+  // will report the instance as unhealthy when that period is over.
+  const { task, healthCheck } = getVersion(service).template;
+  const mayUseImageCheck = task.run.type === 'container' && healthCheck === null;
+
+  const isOverdue = ({ state, instance: { status } }: ObservedInstance): boolean => {
+    if (state === 'unhealthy' || state === 'failed') return true;
+    // An instance has no status while its image is pulled, and that time does not count.
+    if (state !== 'starting' || status === null || mayUseImageCheck) return false;
+    return nowMs - status.since >= update.healthyDeadline;
+  };
+  const hasFailed = service.failures.some(
+    (failure) => failure.version === version && failure.at >= rollout.startedAt,
+  );
+  const current = observeAll(state, service.id).filter(
+    ({ instance }) => instance.version === version,
+  );
+  return hasFailed || current.some(isOverdue);
+}
+
+/**
+ * Whether all missing instances have recycled themselves, and their replacements are starting in time.
+ * Such an exit is the only end of an instance that leads to a restart without leaving a failure.
+ */
+function isOnlyRecycling(
+  state: ClusterState,
+  service: Service,
+  desired: number,
+  nowMs: ClusterTime,
+): boolean {
+  const { healthyDeadline, minHealthyTime } = service.update;
+  const isRecent = (at: ClusterTime): boolean => nowMs - at < healthyDeadline + minHealthyTime;
+
+  // The replacement of a crashed instance is created after a backoff, so it is younger than the failure.
+  const hasFailedLately = service.failures.some(({ at }) => isRecent(at + MAX_BACKOFF_MS));
+  if (hasFailedLately) return false;
+
+  const isFine = ({ state, instance }: ObservedInstance): boolean => {
+    if (state === 'healthy') return true;
+    if (state === 'failed') return instance.restarts === 0 && isRecent(instance.failedAt);
+    const isStarting = state === 'pending' || state === 'starting';
+    return isStarting && instance.restarts === 1 && isRecent(instance.createdAt);
+  };
+  const all = observeAll(state, service.id);
+  return all.length >= Math.max(1, desired) && all.every(isFine);
+}

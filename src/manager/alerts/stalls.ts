@@ -1,0 +1,60 @@
+import type { ClusterState } from '../../cluster/state/state.js';
+import { createAlert, type DetailedAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Stall } from '../leadership/queues/stalls.js';
+import type { Replica } from '../replica/replica.js';
+
+const MAX_NAMED_QUEUES = 3;
+/** The facts of an alert are stored with each channel, so they must stay small. */
+const MAX_STORED_QUEUES = 10;
+
+/** The queues whose tasks wait for attempts that hang. Only the leader knows these queues. */
+export function computeStallAlerts(
+  replica: Replica,
+  scope: Scope,
+  maxNamed = MAX_NAMED_QUEUES,
+): DetailedAlert[] {
+  const { state, leadership } = replica;
+  if (leadership === null) return [];
+
+  const nowMs = replica.clusterMs();
+  const stalls = leadership.stalls.list(state, nowMs).filter(({ queue }) => inScope(scope, queue));
+  const alerts = stalls.slice(0, maxNamed).map((stall): DetailedAlert => {
+    const text = describeStall(state, stall, scope, nowMs);
+    const alert = createAlert(
+      'queueStalled',
+      stall.queue,
+      text,
+      `queues/${encodeURIComponent(stall.queue)}`,
+    );
+    const blockingQueues = stall.blockingQueues.slice(0, MAX_STORED_QUEUES);
+    return { ...alert, facts: { isDown: true, blockingQueues } };
+  });
+  if (alerts.length === stalls.length) return alerts;
+
+  const text = `There are ${stalls.length} stalled queues in all.`;
+  return [...alerts, createAlert('queueStalled', null, text, 'queues')];
+}
+
+function describeStall(
+  state: ClusterState,
+  { queue, oldest }: Stall,
+  scope: Scope,
+  nowMs: ClusterTime,
+): string {
+  const backlog = state.queues.byName.get(queue)?.due.size ?? 0;
+  const summary = `Queue ${queue} is stalled with a backlog of ${backlog.toLocaleString('en')}: its tasks are waiting for running tasks that show no progress.`;
+  if (!canSee(scope, oldest))
+    return `${summary} Your token cannot see the oldest of those tasks, so ask an operator of the cluster.`;
+
+  const { attempts, nodeId, stuckAt } = oldest.status;
+  const ranMs = nowMs - (attempts.at(-1)?.assignedAt ?? nowMs);
+  const culprit = `The oldest is task ${oldest.id}, which has run on node ${nodeId} for ${formatDuration(ranMs)}.`;
+  const advice =
+    stuckAt > 0
+      ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
+      : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
+  return `${summary} ${culprit} ${advice}`;
+}

@@ -1,0 +1,136 @@
+import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.js';
+import type { RecordLookup } from '../../../cluster/state/finished.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { taskId } from '../../../model/ids.js';
+import { isJob } from '../../../model/kind.js';
+import type { AttemptUsage } from '../../../model/task-usage.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { findStalls, type Stall } from './stalls.js';
+import { UsualDurations } from './usual-durations.js';
+
+const MIN_QUIET_MS = 30 * 60_000;
+const USUAL_DURATION_FACTOR = 3;
+/** For a program whose use of CPU cannot be measured, in a queue without any known success. */
+const UNMEASURED_QUIET_MS = 6 * 3_600_000;
+/** One per cent of a core. The timers of an idle runtime use less than that. */
+const MIN_BUSY_CPU_MILLIS = 10;
+/** PERF: the notifier, the dashboard and Prometheus share the result of a search for this long. */
+const SEARCH_INTERVAL_MS = 4000;
+const MAX_HANDOFF_AGE_MS = 5 * 60_000;
+const MAX_HANDOFF_QUEUES = 100;
+
+/**
+ * Remembers when each running attempt last showed progress, and decides which attempts are hung.
+ *
+ * Progress is known only to the leader that has seen it. A new leader therefore assumes that an
+ * attempt was making progress until the election, unless the attempt's queue was known to hang.
+ */
+export class StallWatch {
+  readonly #watchingSince: ClusterTime;
+  readonly #durations: UsualDurations;
+  readonly #progressAt = new WeakMap<TaskEntry, ClusterTime>();
+  readonly #unmeasured = new WeakSet<TaskEntry>();
+  /** The queues whose attempts cause stalls, as this leader or the previous leader last saw them. */
+  #blockingQueues: ReadonlySet<string>;
+  #stalls: readonly Stall[] | null = null;
+  #searchedAt: ClusterTime;
+
+  constructor(lookup: RecordLookup, nowMs: ClusterTime, inheritedQueues: readonly string[] = []) {
+    this.#durations = new UsualDurations(lookup);
+    this.#watchingSince = nowMs;
+    this.#searchedAt = nowMs;
+    this.#blockingQueues = new Set(inheritedQueues);
+  }
+
+  /** Called when an attempt has reported its progress, or has written a step, a checkpoint or a chunk. */
+  recordProgress(node: NodeEntry, attempt: AttemptRef, nowMs: ClusterTime): void {
+    const task = findCurrent(node, attempt);
+    if (task !== null) this.#progressAt.set(task, nowMs);
+  }
+
+  recordUsage(node: NodeEntry, usages: readonly AttemptUsage[], nowMs: ClusterTime): void {
+    for (const usage of usages) {
+      const task = findCurrent(node, usage);
+      if (task === null) continue;
+
+      if (usage.used === undefined) this.#unmeasured.add(task);
+      else this.#unmeasured.delete(task);
+      if ((usage.used?.cpuMillis ?? 0) >= MIN_BUSY_CPU_MILLIS) this.#progressAt.set(task, nowMs);
+    }
+  }
+
+  recordSuccess(queue: string, ranMs: number): void {
+    if (USUAL_DURATION_FACTOR * ranMs > MIN_QUIET_MS) this.#durations.recordLongRun(queue, ranMs);
+  }
+
+  /** The stalled queues, as they were at most a few seconds ago. */
+  list(state: ClusterState, nowMs: ClusterTime): readonly Stall[] {
+    const isRecent = nowMs - this.#searchedAt < SEARCH_INTERVAL_MS;
+    const isStillRunning = ({ oldest }: Stall): boolean => oldest.status.state === 'running';
+    if (isRecent && this.#stalls?.every(isStillRunning)) return this.#stalls;
+
+    this.#stalls = findStalls(state, nowMs, () => this.#listHung(state, nowMs));
+    this.#searchedAt = nowMs;
+    this.#blockingQueues = new Set(this.#stalls.flatMap(({ blockingQueues }) => blockingQueues));
+    return this.#stalls;
+  }
+
+  /** The queues that the next leader should inherit. */
+  listForHandoff(nowMs: ClusterTime): string[] {
+    const isOutdated = nowMs - this.#searchedAt > MAX_HANDOFF_AGE_MS;
+    return isOutdated ? [] : [...this.#blockingQueues].slice(0, MAX_HANDOFF_QUEUES);
+  }
+
+  #listHung(state: ClusterState, nowMs: ClusterTime): TaskEntry[] {
+    this.#durations.beginSearch();
+
+    const hung: TaskEntry[] = [];
+    for (const node of state.nodes.values())
+      for (const task of node.assigned.values())
+        if (isJob(task.options) && this.#isHung(state, task, nowMs)) hung.push(task);
+    return hung;
+  }
+
+  #isHung(state: ClusterState, task: TaskEntry, nowMs: ClusterTime): boolean {
+    // A timeout will end the attempt, unless the attempt's code has already ignored that timeout.
+    const isStuck = task.status.stuckAt > 0;
+    if (task.options.timeout > 0 && !isStuck) return false;
+
+    const quietMs = nowMs - this.#getQuietSince(task);
+    if (quietMs < MIN_QUIET_MS) return false;
+    if (isStuck) return true;
+
+    // A new default reaches only new tasks, but it must also end a false alarm about the old tasks.
+    const { name, settings } = task.schedulingClass.queueEntry;
+    if (quietMs < (settings.defaults.timeout ?? 0)) return false;
+
+    const usualMs = this.#durations.get(state, name, nowMs);
+    if (usualMs === 'unread') return this.#blockingQueues.has(name);
+    if (usualMs !== null) return quietMs >= USUAL_DURATION_FACTOR * usualMs;
+    return !this.#unmeasured.has(task) || quietMs >= UNMEASURED_QUIET_MS;
+  }
+
+  #getQuietSince(task: TaskEntry): ClusterTime {
+    const { attempts, progress, history } = task.status;
+    const knownAt = Math.max(attempts.at(-1)?.assignedAt ?? 0, this.#progressAt.get(task) ?? 0);
+
+    const hasNeverProgressed = task.run.type === 'handler' && progress === null && history === null;
+    const wasStalled = this.#blockingQueues.has(task.schedulingClass.queue);
+    return hasNeverProgressed || wasStalled ? knownAt : Math.max(knownAt, this.#watchingSince);
+  }
+}
+
+type AttemptRef = Pick<AttemptUsage, 'taskId' | 'epoch'>;
+
+function findCurrent(node: NodeEntry, attempt: AttemptRef): TaskEntry | null {
+  const task = node.assigned.get(taskId(attempt.taskId));
+  return task?.status.epoch === attempt.epoch ? task : null;
+}
+
+/** After a restart of all managers there is no handoff, but the channels remember the open stalls. */
+export function listStoredBlockingQueues({ notifications }: ClusterState): string[] {
+  return [...notifications.channels.values()]
+    .flatMap(({ problems }) => problems)
+    .filter(({ alert, quietSince }) => alert.code === 'queueStalled' && quietSince === null)
+    .flatMap(({ alert }) => alert.facts?.blockingQueues ?? []);
+}

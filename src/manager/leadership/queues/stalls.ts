@@ -1,0 +1,189 @@
+/*
+ * Finds the queues that stand still (docs/reference/queue-rules.md#stalled-queues).
+ *
+ * Suppose that a handler without a timeout waits for a response that never comes. One attempt after
+ * another hangs, until those attempts occupy every slot. Nothing fails, and the backlog grows.
+ *
+ * - A task that is due but cannot start has *blockers*. These are the running attempts that use up
+ *   the concurrency of the task's queue or group, or that use the room which the task needs.
+ * - An attempt is *hung* if it has shown no progress for too long. `StallWatch` decides that.
+ * - A queue is *stalled* if one of its tasks has blockers, and all of those blockers are hung.
+ *
+ * If a blocker ends, a new attempt takes its place, and a new attempt is not hung. So a backlog that
+ * moves is never stalled.
+ */
+import { canEverRun } from '../../../cluster/queries/volumes.js';
+import type {
+  GroupEntry,
+  NodeEntry,
+  QueueEntry,
+  SchedulingClass,
+  TaskEntry,
+} from '../../../cluster/state/entries.js';
+import {
+  getCapacity,
+  getKeptFrom,
+  getUsed,
+  isHandlerBusy,
+  toAmounts,
+} from '../../../cluster/state/fit.js';
+import { findGroupLimit } from '../../../cluster/state/queues/groups.js';
+import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { isJob } from '../../../model/kind.js';
+import { getGroupLimits } from '../../../model/queue.js';
+import type { ClusterTime } from '../../../model/time.js';
+
+/** The scheduler may not have looked at a task yet that has waited for less than this. */
+const MIN_WAIT_MS = 30_000;
+/** PERF: once a search has visited this many nodes, it leaves out the remaining scheduling classes. */
+const MAX_NODE_VISITS = 50_000;
+
+export interface Stall {
+  readonly queue: string;
+  /** The blocker that has run for longest. It may belong to another queue. */
+  readonly oldest: TaskEntry;
+  /** The queues to which the blockers belong. */
+  readonly blockingQueues: readonly string[];
+}
+
+/** Lists the stalled queues. PERF: visits running attempts and scheduling classes, but no backlog. */
+export function findStalls(
+  state: ClusterState,
+  nowMs: ClusterTime,
+  listHung: () => readonly TaskEntry[],
+): Stall[] {
+  const getWaitMs = ({ due }: QueueEntry): number => nowMs - (due.oldestAt ?? nowMs);
+  const waiting = [...state.queues.byName.values()].filter(
+    (queue) => getWaitMs(queue) >= MIN_WAIT_MS,
+  );
+  const hung = waiting.length === 0 ? [] : listHung();
+  if (hung.length === 0) return [];
+
+  const search = new BlockerSearch(state, nowMs, hung);
+  return waiting
+    .sort((a, b) => getWaitMs(b) - getWaitMs(a))
+    .flatMap((queue) => {
+      const blockers = search.listHungBlockers(queue);
+      if (blockers.length === 0) return [];
+
+      const blockingQueues = [...new Set(blockers.map((task) => task.schedulingClass.queue))];
+      return { queue: queue.name, oldest: blockers.reduce(pickOlder), blockingQueues };
+    });
+}
+
+const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
+  a.status.epoch < b.status.epoch ? a : b;
+
+/** Each method returns the blockers of a waiting task if all of them are hung, and otherwise nothing. */
+class BlockerSearch {
+  readonly #state: ClusterState;
+  readonly #nowMs: ClusterTime;
+  readonly #hung: ReadonlySet<TaskEntry>;
+  readonly #hungByOwner = new Map<QueueEntry | GroupEntry, TaskEntry[]>();
+  #nodeVisits = 0;
+
+  constructor(state: ClusterState, nowMs: ClusterTime, hung: readonly TaskEntry[]) {
+    this.#state = state;
+    this.#nowMs = nowMs;
+    this.#hung = new Set(hung);
+
+    for (const task of hung) {
+      this.#getHung(task.schedulingClass.queueEntry).push(task);
+      if (task.lane !== null) this.#getHung(task.lane.group).push(task);
+    }
+  }
+
+  listHungBlockers(queue: QueueEntry): readonly TaskEntry[] {
+    const blocker = findQueueBlocker(this.#state, queue, this.#nowMs);
+    if (blocker?.limit === 'concurrency') return this.#listIfAllHung(queue);
+    // A pause, a postponement and a rate limit make tasks wait on purpose.
+    if (blocker !== null) return [];
+
+    const inGroup = this.#listInGroups(queue);
+    if (inGroup.length > 0) return inGroup;
+
+    for (const schedulingClass of queue.classes) {
+      const needsOnlyRoom = schedulingClass.placeable > schedulingClass.heldByGroup;
+      if (!needsOnlyRoom || this.#nodeVisits >= MAX_NODE_VISITS) continue;
+      const onNodes = this.#listOnNodes(schedulingClass);
+      if (onNodes.length > 0) return onNodes;
+    }
+    return [];
+  }
+
+  #getHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
+    const hung = this.#hungByOwner.get(owner) ?? [];
+    this.#hungByOwner.set(owner, hung);
+    return hung;
+  }
+
+  #listIfAllHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
+    const hung = this.#getHung(owner);
+    return hung.length === owner.active ? hung : [];
+  }
+
+  #listInGroups(queue: QueueEntry): TaskEntry[] {
+    const groups = new Set(this.#getHung(queue).flatMap(({ lane }) => lane?.group ?? []));
+    return [...groups]
+      .filter((group) => queue.heldGroups.has(group) && waitsForOwnAttempts(group, this.#nowMs))
+      .flatMap((group) => this.#listIfAllHung(group));
+  }
+
+  #listOnNodes(waiting: SchedulingClass): TaskEntry[] {
+    const blockersByNode: TaskEntry[][] = [];
+    for (const node of this.#state.nodes.values()) {
+      this.#nodeVisits++;
+      if (!canEverRun(this.#state, node, waiting)) continue;
+
+      // If only services use what is lacking, the list is empty. Such a node is of no help either.
+      const blockers = listUsersOfShortages(node, waiting).find((jobs) =>
+        jobs.every((job) => this.#hung.has(job)),
+      );
+      if (blockers === undefined) return [];
+      blockersByNode.push(blockers);
+    }
+    return blockersByNode.flat();
+  }
+}
+
+function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
+  const limit = findGroupLimit(group, nowMs);
+  if (limit === 'halted' || limit === 'groupPostponed') return false;
+
+  const { concurrency } = getGroupLimits(group.queue.settings, group.name);
+  return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
+}
+
+/** For each thing that the node lacks for a task, such as slots or GPUs, lists the jobs that use it. */
+function listUsersOfShortages(node: NodeEntry, waiting: SchedulingClass): TaskEntry[][] {
+  const jobs = [...node.assigned.values()].filter(
+    ({ options, status }) => isJob(options) && status.prefetch !== 'waiting',
+  );
+
+  const users: TaskEntry[][] = [];
+  for (const [key, amount] of Object.entries(toAmounts(waiting))) {
+    const free =
+      getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
+    if (amount > free)
+      users.push(jobs.filter((job) => listUsedKeys(job.schedulingClass).includes(key)));
+  }
+
+  if (waiting.run.type === 'handler' && isHandlerBusy(node, waiting, node)) {
+    const { name } = waiting.run;
+    users.push(jobs.filter(({ run }) => run.type === 'handler' && run.name === name));
+  }
+  return users;
+}
+
+/** PERF: thousands of running jobs share a scheduling class. */
+const usedKeys = new WeakMap<SchedulingClass, readonly string[]>();
+
+function listUsedKeys(schedulingClass: SchedulingClass): readonly string[] {
+  let keys = usedKeys.get(schedulingClass);
+  if (keys === undefined) {
+    keys = Object.keys(toAmounts(schedulingClass));
+    usedKeys.set(schedulingClass, keys);
+  }
+  return keys;
+}

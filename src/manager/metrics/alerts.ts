@@ -1,0 +1,44 @@
+import type { MetricsPage, Sample } from '../../metrics/page.js';
+import { type DetailedAlert, isSentByDefault } from '../../model/alert.js';
+import { computeDetailedAlerts } from '../alerts/alerts.js';
+import type { AlertSources } from '../alerts/sources.js';
+import { getLastingSubject } from '../notify/problems.js';
+
+const MAX_SUBJECTS_PER_CODE = 20;
+
+/** Adds the alerts of `quorate status`, so that Prometheus needs no rule for each code. */
+export function addAlertMetrics({ gauge }: MetricsPage, sources: AlertSources): void {
+  gauge(
+    'alerts',
+    `The number of alerts in quorate status. The label notify is true if a channel gets the alert by default. For each code, subjects beyond ${MAX_SUBJECTS_PER_CODE} are counted as (others); on the leader only`,
+    ['code', 'subject', 'severity', 'notify'],
+    () => {
+      if (sources.replica.leadership === null) return [];
+      return toAlertSamples(computeDetailedAlerts(sources));
+    },
+  );
+}
+
+export function toAlertSamples(alerts: readonly DetailedAlert[]): Sample[] {
+  // The order by name keeps the same subjects in the gauge from one scrape to the next.
+  const sorted = alerts
+    .map((alert) => ({ alert, subject: getLastingSubject(alert) ?? '' }))
+    .sort((a, b) => (a.subject < b.subject ? -1 : 1));
+
+  const subjectsByCode = new Map<string, Set<string>>();
+  const samples = new Map<string, Sample>();
+  for (const { alert, subject } of sorted) {
+    const named = subjectsByCode.get(alert.code) ?? new Set();
+    if (named.size < MAX_SUBJECTS_PER_CODE) subjectsByCode.set(alert.code, named.add(subject));
+
+    const labels = {
+      code: alert.code,
+      subject: named.has(subject) ? subject : '(others)',
+      severity: alert.level === 'bad' ? 'critical' : 'warning',
+      notify: String(isSentByDefault(alert)),
+    };
+    const key = JSON.stringify(labels);
+    samples.set(key, [labels, (samples.get(key)?.[1] ?? 0) + 1]);
+  }
+  return [...samples.values()];
+}

@@ -78,4 +78,7 @@ else {
     const sample = philly.filter((_, index) => index % 140 < nodes);
     await playTrace('A sample of Philly', sample, nodes);
   }
+
+  const withHang = philly.filter((_, index) => index % 140 === 0).map((task, index) => (index === 100 ? { ...task, runMs: 30 * DAY_MS } : task));
+  await playTrace('As a control, that sample with one job that hangs', withHang, 1);
 }

@@ -8,6 +8,7 @@ import {
   type InstanceFailure,
   type InstanceStatus,
   isRollingOut,
+  isSingleWriter,
   type Preflight,
   type Service,
 } from '../../model/service.js';
@@ -136,15 +137,17 @@ const MIN_RECYCLE_MS = 10_000;
  * an instance is replaced without a growing backoff, and its exit does not count as a failure.
  */
 function hasRecycledItself(
-  { update }: Service,
-  { failure, status }: Instance,
+  service: Service,
+  { failure, status, version }: Instance,
   task: Task,
   nowMs: ClusterTime,
 ): boolean {
   if (failure !== null || task.status.state !== 'succeeded') return false;
   if (status === null || !status.wasHealthy || status.health === 'unhealthy') return false;
+  // A database never recycles itself, but PostgreSQL exits with 0 even after an emergency shutdown.
+  if (isSingleWriter(getVersion(service, version))) return false;
 
-  return nowMs - status.since >= Math.max(MIN_RECYCLE_MS, update.minHealthyTime);
+  return nowMs - status.since >= Math.max(MIN_RECYCLE_MS, service.update.minHealthyTime);
 }
 
 /** Called when the task of an instance finishes. */

@@ -24,4 +24,16 @@ export const listParts: ListParts = () => [
     command: runTests(['e2e/monitoring/receivers.long']),
     tools: ['prometheus-alertmanager', 'ntfy'],
   },
+  {
+    name: 'announced-outages',
+    what: 'In virtual time, each way in which work can stop is announced on time, and ordinary days send nothing.',
+    tier: 'gate',
+    guards: [
+      'src/manager/alerts',
+      'src/manager/notify',
+      'src/manager/leadership/queues',
+      'docs/operations/outages.md',
+    ],
+    command: runTests(['unit/manager/notify/outages.long']),
+  },
 ];

@@ -16,6 +16,8 @@ const UNMEASURED_QUIET_MS = 6 * 3_600_000;
 const MIN_BUSY_CPU_MILLIS = 10;
 /** PERF: the notifier, the dashboard and Prometheus share the result of a search for this long. */
 const SEARCH_INTERVAL_MS = 4000;
+/** PERF: a search costs more in a large cluster, so 1,000 nodes are searched only every 30 s. */
+const SEARCH_INTERVAL_MS_PER_NODE = 30;
 const MAX_HANDOFF_AGE_MS = 5 * 60_000;
 const MAX_HANDOFF_QUEUES = 100;
 
@@ -63,9 +65,10 @@ export class StallWatch {
     if (USUAL_DURATION_FACTOR * ranMs > MIN_QUIET_MS) this.#durations.recordLongRun(queue, ranMs);
   }
 
-  /** The stalled queues, as they were at most a few seconds ago. */
+  /** The stalled queues, as the latest search has found them. */
   list(state: ClusterState, nowMs: ClusterTime): readonly Stall[] {
-    const isRecent = nowMs - this.#searchedAt < SEARCH_INTERVAL_MS;
+    const intervalMs = Math.max(SEARCH_INTERVAL_MS, SEARCH_INTERVAL_MS_PER_NODE * state.nodes.size);
+    const isRecent = nowMs - this.#searchedAt < intervalMs;
     const isStillRunning = ({ oldest }: Stall): boolean => oldest.status.state === 'running';
     if (isRecent && this.#stalls?.every(isStillRunning)) return this.#stalls;
 

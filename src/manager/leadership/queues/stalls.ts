@@ -37,7 +37,7 @@ import type { ClusterTime } from '../../../model/time.js';
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;
 /** PERF: once a search has visited this many nodes, it leaves out the remaining scheduling classes. */
-const MAX_NODE_VISITS = 50_000;
+const MAX_NODE_VISITS = 20_000;
 
 export interface Stall {
   readonly queue: string;
@@ -75,12 +75,13 @@ export function findStalls(
 const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
   a.status.epoch < b.status.epoch ? a : b;
 
-/** Each method returns the blockers of a waiting task if all of them are hung, and otherwise nothing. */
+/** The methods named `list…` return the blockers of a waiting task if all of them are hung, and otherwise nothing. */
 class BlockerSearch {
   readonly #state: ClusterState;
   readonly #nowMs: ClusterTime;
   readonly #hung: ReadonlySet<TaskEntry>;
   readonly #hungByOwner = new Map<QueueEntry | GroupEntry, TaskEntry[]>();
+  readonly #amounts = new Map<SchedulingClass, ReadonlyMap<string, number>>();
   #nodeVisits = 0;
 
   constructor(state: ClusterState, nowMs: ClusterTime, hung: readonly TaskEntry[]) {
@@ -131,19 +132,54 @@ class BlockerSearch {
   }
 
   #listOnNodes(waiting: SchedulingClass): TaskEntry[] {
-    const blockersByNode: TaskEntry[][] = [];
+    const blockers: TaskEntry[] = [];
     for (const node of this.#state.nodes.values()) {
       this.#nodeVisits++;
       if (!canEverRun(this.#state, node, waiting)) continue;
 
-      // If only services use what is lacking, the list is empty. Such a node is of no help either.
-      const blockers = listUsersOfShortages(node, waiting).find((jobs) =>
-        jobs.every((job) => this.#hung.has(job)),
-      );
-      if (blockers === undefined) return [];
-      blockersByNode.push(blockers);
+      const onNode = this.#findOnNode(node, waiting);
+      if (onNode === null) return [];
+      for (const task of onNode) blockers.push(task);
     }
-    return blockersByNode.flat();
+    return blockers;
+  }
+
+  /**
+   * Looks for something that the node lacks, such as slots or GPUs, and that only hung jobs use. Returns
+   * null if the node has room, or may get room. If only services use what is lacking, the list is empty.
+   */
+  #findOnNode(node: NodeEntry, waiting: SchedulingClass): TaskEntry[] | null {
+    for (const [key, amount] of this.#getAmounts(waiting)) {
+      const free = getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
+      if (amount <= free) continue;
+
+      const users = this.#findIfAllHung(node, (job) => this.#getAmounts(job.schedulingClass).has(key));
+      if (users !== null) return users;
+    }
+
+    if (waiting.run.type !== 'handler' || !isHandlerBusy(node, waiting, node)) return null;
+    const { name } = waiting.run;
+    return this.#findIfAllHung(node, ({ run }) => run.type === 'handler' && run.name === name);
+  }
+
+  #findIfAllHung(node: NodeEntry, isInTheWay: (job: TaskEntry) => boolean): TaskEntry[] | null {
+    const jobs: TaskEntry[] = [];
+    for (const task of node.assigned.values()) {
+      if (!usesRoom(task) || !isInTheWay(task)) continue;
+      if (!this.#hung.has(task)) return null;
+      jobs.push(task);
+    }
+    return jobs;
+  }
+
+  /** PERF: thousands of running jobs share a scheduling class. */
+  #getAmounts(schedulingClass: SchedulingClass): ReadonlyMap<string, number> {
+    let amounts = this.#amounts.get(schedulingClass);
+    if (amounts === undefined) {
+      amounts = new Map(Object.entries(toAmounts(schedulingClass)));
+      this.#amounts.set(schedulingClass, amounts);
+    }
+    return amounts;
   }
 }
 
@@ -155,35 +191,4 @@ function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
   return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
 }
 
-/** For each thing that the node lacks for a task, such as slots or GPUs, lists the jobs that use it. */
-function listUsersOfShortages(node: NodeEntry, waiting: SchedulingClass): TaskEntry[][] {
-  const jobs = [...node.assigned.values()].filter(
-    ({ options, status }) => isJob(options) && status.prefetch !== 'waiting',
-  );
-
-  const users: TaskEntry[][] = [];
-  for (const [key, amount] of Object.entries(toAmounts(waiting))) {
-    const free =
-      getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
-    if (amount > free)
-      users.push(jobs.filter((job) => listUsedKeys(job.schedulingClass).includes(key)));
-  }
-
-  if (waiting.run.type === 'handler' && isHandlerBusy(node, waiting, node)) {
-    const { name } = waiting.run;
-    users.push(jobs.filter(({ run }) => run.type === 'handler' && run.name === name));
-  }
-  return users;
-}
-
-/** PERF: thousands of running jobs share a scheduling class. */
-const usedKeys = new WeakMap<SchedulingClass, readonly string[]>();
-
-function listUsedKeys(schedulingClass: SchedulingClass): readonly string[] {
-  let keys = usedKeys.get(schedulingClass);
-  if (keys === undefined) {
-    keys = Object.keys(toAmounts(schedulingClass));
-    usedKeys.set(schedulingClass, keys);
-  }
-  return keys;
-}
+const usesRoom = ({ options, status }: TaskEntry): boolean => isJob(options) && status.prefetch !== 'waiting';

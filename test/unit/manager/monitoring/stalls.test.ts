@@ -43,6 +43,19 @@ for (const [name, showProgress] of Object.entries(SIGNS_OF_PROGRESS))
     t.equal(await isStalledAfter(cluster, '2m'), true);
   });
 
+t.test('a chunk begins the 30 minutes again', async (t) => {
+  const cluster = await start(t, (cluster, { step }) =>
+    step('answer', async ({ emit }) => {
+      await cluster.sleep('20m');
+      emit('word');
+      await cluster.sleep('1d');
+    }),
+  );
+
+  t.equal(await isStalledAfter(cluster, '49m'), false);
+  t.equal(await isStalledAfter(cluster, '2m'), true);
+});
+
 const WAITS: Record<string, Work> = {
   sleeps: (_, context) => context.sleep('pause', '1d'),
   'waits for a signal': (_, context) => context.waitForSignal('approved'),

@@ -1,12 +1,12 @@
 import { ATTEMPTS } from './attempt-mutants.js';
 import { BACKUPS } from './backup-mutants.js';
-import { NOTIFICATIONS } from './notification-mutants.js';
 import { DASHBOARD } from './dashboard-mutants.js';
 import { EXCLUSIVE } from './exclusive-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
 import { LEADERSHIP } from './leadership-mutants.js';
 import { MEMBERSHIP } from './membership-mutants.js';
 import type { Mutant } from './mutant.js';
+import { NOTIFICATIONS } from './notification-mutants.js';
 import { OVERLOAD } from './overload-mutants.js';
 import { QUEUES } from './queue-mutants.js';
 import { RAFT } from './raft-mutants.js';

@@ -150,10 +150,13 @@ class BlockerSearch {
    */
   #findOnNode(node: NodeEntry, waiting: SchedulingClass): TaskEntry[] | null {
     for (const [key, amount] of this.#getAmounts(waiting)) {
-      const free = getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
+      const free =
+        getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
       if (amount <= free) continue;
 
-      const users = this.#findIfAllHung(node, (job) => this.#getAmounts(job.schedulingClass).has(key));
+      const users = this.#findIfAllHung(node, (job) =>
+        this.#getAmounts(job.schedulingClass).has(key),
+      );
       if (users !== null) return users;
     }
 
@@ -191,4 +194,5 @@ function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
   return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
 }
 
-const usesRoom = ({ options, status }: TaskEntry): boolean => isJob(options) && status.prefetch !== 'waiting';
+const usesRoom = ({ options, status }: TaskEntry): boolean =>
+  isJob(options) && status.prefetch !== 'waiting';

@@ -2,17 +2,18 @@
  * Counts the false alarms of `queueStalled`. Nothing hangs in the traces of real clusters, so every
  * alarm there is false. docs/decisions/notifications.md has the results.
  *
- *   node dist/test/scenarios/count-stalls.js           plays the scenarios, also with only one slot
- *   node dist/test/scenarios/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts
+ *   node dist/bench/scheduler/count-stalls.js           plays the scenarios, also with only one slot
+ *   node dist/bench/scheduler/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts
  */
-import { readTraces } from '../../bench/scheduler/traces.js';
+
 import { Heap } from '../../src/cluster/state/heap.js';
 import { Leadership } from '../../src/manager/leadership/leadership.js';
 import { StallWatch } from '../../src/manager/leadership/queues/stall-watch.js';
-import { packageRoot } from '../support/package-root.js';
-import { gpuNode, loadBuild, ReplayCluster } from '../support/scheduler/cluster.js';
-import type { Arrival } from '../support/scheduler/replay.js';
-import { listUnderLoad, loadScenarios, playScenario } from './scenario.js';
+import { listUnderLoad, loadScenarios, playScenario } from '../../test/scenarios/scenario.js';
+import { packageRoot } from '../../test/support/package-root.js';
+import { gpuNode, loadBuild, ReplayCluster } from '../../test/support/scheduler/cluster.js';
+import type { Arrival } from '../../test/support/scheduler/replay.js';
+import { readTraces } from './traces.js';
 
 const LOOK_EVERY_MS = 600_000;
 const DAY_MS = 86_400_000;
@@ -79,6 +80,8 @@ else {
     await playTrace('A sample of Philly', sample, nodes);
   }
 
-  const withHang = philly.filter((_, index) => index % 140 === 0).map((task, index) => (index === 100 ? { ...task, runMs: 30 * DAY_MS } : task));
+  const withHang = philly
+    .filter((_, index) => index % 140 === 0)
+    .map((task, index) => (index === 100 ? { ...task, runMs: 30 * DAY_MS } : task));
   await playTrace('As a control, that sample with one job that hangs', withHang, 1);
 }

@@ -95,6 +95,12 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
   'steady-node24': (result) => TABLES.aged(result),
+  streams: ({ rows }) => [
+    ['', 'streams', 'polling on `baseline`', 'ratio'],
+    ...rows.map(({ figure, ours, base, ratio }) =>
+      row(figure, ours, base ?? undefined, ratio ?? undefined),
+    ),
+  ],
   waiting: (result) => [
     ...TABLES.aged(result),
     [`for comparison, BullMQ's Redis: ${number(result.redisMiB.median)} MiB`, '', '', ''],

@@ -53,10 +53,9 @@ async function changeManagers(t: Test, upgrade: Upgrade, release: Release): Prom
 }
 
 async function changeWorker(t: Test, upgrade: Upgrade, node: NetworkNode, release: Release) {
-  const { deployment, work, features } = upgrade;
-  const whileDown = node.name === 'w1' ? await features?.prepareReplacement() : undefined;
+  const { deployment, work } = upgrade;
   await work.ledger.allowInterruptions(new RegExp(node.name), () =>
-    deployment.restartWorker(node, release, whileDown),
+    deployment.restartWorker(node, release),
   );
   await verify(t, upgrade, `${node.name} is ${release}`);
 }
@@ -110,7 +109,7 @@ async function checkUpgrade(t: Test): Promise<void> {
     'requests to programs': repeat(t, 50, () => get(`${url}/site`)),
     'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
   };
-  const features = readReleaseNumber('old') === '0.7.0' ? new Features(t, deployment, work) : null;
+  const features = readReleaseNumber('old') === '0.8.0' ? new Features(t, deployment) : null;
   const containers = new ContainerWatch(t, deployment);
   const upgrade: Upgrade = { deployment, work, containers, features };
   const applyFiles = () =>
@@ -156,6 +155,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   const versions = { 'shop.site': 1, 'shop.db': 1, 'shop.web': webVersion, 'traefik.proxy': 1 };
   for (const [id, version] of Object.entries(versions))
     t.match(await clients.new.services.get(id), { version, failureCount: 0 });
+  await features?.cleanUp();
   await work.drainAndJudge(t);
   // The records that only the new cluster version has must also survive a restart.
   await changeManagers(t, upgrade, 'new');

@@ -12,7 +12,7 @@ import { LocalCluster } from '../support/local-cluster.js';
 import { BUILDS, Machine, type Release } from './machine.js';
 
 export const MANAGERS = [1, 2, 3];
-export const SLOTS = 20;
+const SLOTS = 20;
 
 export type Deployment = Awaited<ReturnType<typeof startDeployment>>;
 
@@ -95,10 +95,9 @@ export async function startDeployment(t: Test) {
       if (child.alive) t.ok((await cluster.stopOne(child)).clean, `m${id} stops cleanly`);
       return cluster.startManager(id);
     },
-    async restartWorker(node: NetworkNode, release: Release, whileDown?: () => Promise<void>) {
+    async restartWorker(node: NetworkNode, release: Release) {
       getMachine(node.name).install(release);
       t.equal(await node.stopWorker('SIGTERM'), 0, `${node.name} stops cleanly`);
-      await whileDown?.();
       await startWorker(node);
     },
   };

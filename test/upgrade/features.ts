@@ -1,20 +1,19 @@
 /**
- * Checks the table "From 0.7.0 to 0.8.0" of docs/operations/upgrade.md. At each stage of the upgrade,
+ * Checks the table "From 0.8.0 to 0.9.0" of docs/operations/upgrade.md. At each stage of the upgrade,
  * a feature must be available if it has what the table says that it needs, and must not be otherwise.
  */
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { QuorateClient } from '../../src/client/index.js';
-import { formatManagers, MANAGERS_VARIABLE } from '../../src/model/cluster-managers.js';
+import { ALERT_KINDS, type AlertCode } from '../../src/model/alert-kinds.js';
 import type { QuorateError } from '../../src/protocol/errors.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { startStore } from '../backups/stores.js';
 import { waitFor } from '../e2e/cluster.js';
 import { startReceiver } from '../e2e/monitoring/receiver.js';
 import type { Test } from '../exact-tap.js';
-import { type Deployment, SLOTS } from './deployment.js';
+import type { Deployment } from './deployment.js';
 import type { Release } from './machine.js';
-import type { Workload } from './workload.js';
 
 export interface Stage {
   readonly managers: Release;
@@ -23,9 +22,11 @@ export interface Stage {
   readonly isFinished: boolean;
 }
 
-const ON_W1 = [{ label: 'node.id', operator: 'in' as const, values: ['w1'] }];
-/** On a busy machine a handler may not count as quick, and a burst then prefetches nothing. */
-const MAX_BURSTS = 20;
+const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
+const ON_W1 = onNode('w1');
+const NEW_CODES = (Object.keys(ALERT_KINDS) as AlertCode[]).filter(
+  (code) => ALERT_KINDS[code].since === 6,
+);
 
 /** Resolves to 'accepted', or to the code of the call's error. */
 const getOutcome = (call: Promise<unknown>): Promise<string> =>
@@ -34,190 +35,198 @@ const getOutcome = (call: Promise<unknown>): Promise<string> =>
     (error: QuorateError) => error.code,
   );
 
-/** The outcome of a call that needs a finished upgrade. `unknown` is the answer of old managers. */
-const expectOutcome = ({ managers, isFinished }: Stage, unknown: string): string =>
-  isFinished ? 'accepted' : managers === 'new' ? 'upgradeUnfinished' : unknown;
+/** The outcome of a call whose new field or value needs a finished upgrade. */
+function expectOutcome({ managers, isFinished }: Stage): string {
+  if (isFinished) return 'accepted';
+  return managers === 'new' ? 'upgradeUnfinished' : 'invalidRequest';
+}
 
 const poll = <T>(what: string, look: () => Promise<T | false | null | undefined>): Promise<T> =>
-  waitFor(what, () => sleep(systemClock, 250).then(look));
+  waitFor(what, () => sleep(systemClock, 250).then(look), undefined, 300_000);
 
-const withRoute = (route: { host: string; pathPrefix?: string }) => ({
-  command: ['true'],
-  replicas: 0,
-  ports: ['http'],
-  route,
+/** An application with one service, which mounts the volume `files`. */
+const withVolume = (name: string, backup: object, service: object = {}) => ({
+  name,
+  services: {
+    keeper: {
+      command: ['sleep', '1h'],
+      volumes: [{ name: 'files' }],
+      constraints: ON_W1,
+      ...service,
+    },
+  },
+  volumes: { files: { backup } },
 });
 
 export class Features {
   readonly #t: Test;
   readonly #deployment: Deployment;
-  readonly #work: Workload;
   readonly #client: QuorateClient;
-  #store!: Awaited<ReturnType<typeof startStore>>;
+  readonly #recoveryKey: string;
   #receiver!: Awaited<ReturnType<typeof startReceiver>>;
-  /** The volume that was replaced while w1 was last down, and where its only file was. */
-  #replaced: { readonly name: string; readonly path: string } | null = null;
+  /** What the newest backup of the volume `vault.files` contains. */
+  #savedText = '';
   #count = 0;
 
-  constructor(t: Test, deployment: Deployment, work: Workload) {
+  constructor(t: Test, deployment: Deployment) {
     this.#t = t;
     this.#deployment = deployment;
-    this.#work = work;
     this.#client = deployment.clients.new;
+    this.#recoveryKey = readFileSync(deployment.cluster.recoveryKeyFile, 'utf8').trim();
   }
 
-  /** Starts the other sides, and lets a service take over a site as only 0.7.0 allows. */
+  /** Gives the old release a store, a volume with a backup, and a channel with an open problem. */
   async prepare(): Promise<void> {
-    this.#store = await startStore(this.#t, 'minio');
+    const client = this.#deployment.clients.old;
+
     this.#receiver = await startReceiver(this.#t);
-    const { services } = this.#deployment.clients.old;
-    await services.upsert('first', withRoute({ host: 'taken.example' }));
-    await services.upsert('taker', withRoute({ host: 'taken.example', pathPrefix: '/' }));
-    await services.upsert('live', withRoute({ host: 'live.example' }));
+    await this.#moveChannel();
+    await client.services.upsert('homeless', { command: ['true'], constraints: onNode('none') });
+
+    const { address, credentials } = await startStore(this.#t, 'minio');
+    await client.backups.setStore({ ...address, credentials, recoveryKey: this.#recoveryKey });
+    await this.#deployment.apply(withVolume('vault', { live: true }));
+    await this.#saveVolume();
   }
 
   async check(stage: Stage): Promise<void> {
     this.#t.comment(`the features with ${JSON.stringify(stage)}`);
-    await this.#checkStore(stage);
-    await this.#checkChannels(stage);
-    await this.#checkVolumeBackups(stage);
-    await this.#checkSetAside(stage);
-    await this.#checkRootPrefix(stage);
-    await this.#checkManagersVariable(stage);
-    await this.#checkPrefetching(stage);
+    await Promise.all([this.#checkChannel(stage), this.#checkRestore()]);
+    await this.#checkNewFields(stage);
+    await this.#checkSharedTask(stage);
+    await this.#checkAbortedStep(stage);
+    await this.#checkStream(stage);
   }
 
-  /** Creates a volume on w1. Call the result while w1 is down, to replace the volume on w2. */
-  async prepareReplacement(): Promise<() => Promise<void>> {
-    const { volumes } = this.#deployment.clients.old;
-    const name = `spare-${++this.#count}`;
-    await volumes.create(name, 'w1');
-    const directory = join(this.#volumesDir, name, 'data');
-    await poll(`the volume ${name}`, async () => existsSync(directory));
-    await poll(`${name} to be ready`, async () => (await volumes.get(name)).state === 'ready');
-    writeFileSync(join(directory, name), 'the only copy');
-    return async () => {
-      await volumes.delete(name);
-      await volumes.create(name, 'w2');
-      this.#replaced = { name, path: join(directory, name) };
-    };
+  /** Ends the problem that `prepare` has caused. */
+  async cleanUp(): Promise<void> {
+    await this.#client.services.delete('homeless');
   }
 
-  get #volumesDir(): string {
-    return join(this.#deployment.folder, 'w1/data/volumes/w1');
-  }
-
-  async #checkStore(stage: Stage): Promise<void> {
-    const { address, credentials } = this.#store;
-    const recoveryKey = readFileSync(this.#deployment.cluster.recoveryKeyFile, 'utf8').trim();
-    const outcome = await getOutcome(
-      this.#client.backups.setStore({ ...address, credentials, recoveryKey }),
-    );
-    this.#t.equal(outcome, expectOutcome(stage, 'routeNotFound'), `a store: ${outcome}`);
-    if (!stage.isFinished) return;
-    const { id } = await this.#client.backups.create();
-    const keys = await this.#store.listKeys();
-    const has = (suffix: string): boolean => keys.some((key) => key.endsWith(id + suffix));
-    this.#t.ok(has('.age') && has('.json'), 'the store has the data and the manifest of a backup');
-  }
-
-  async #checkChannels(stage: Stage): Promise<void> {
-    const { channels } = this.#client;
+  /** Gives the channel a new URL, and returns the path of that URL. */
+  async #moveChannel(include: AlertCode[] = []): Promise<string> {
     const path = `/${++this.#count}`;
-    const channel = { name: 'ops', format: 'slack', url: this.#receiver.url(path) } as const;
-    const outcome = await getOutcome(channels.upsert(channel));
-    this.#t.equal(outcome, expectOutcome(stage, 'routeNotFound'), `a channel: ${outcome}`);
-    if (!stage.isFinished) return;
-    await channels.test('ops');
-    this.#t.ok(this.#receiver.to(path).length > 0, 'the receiver has a message');
+    await this.#client.channels.upsert({
+      name: 'ops',
+      format: 'alertmanager',
+      url: this.#receiver.url(path),
+      include: ['serviceBlocked', ...include],
+    });
+    return path;
   }
 
-  async #checkVolumeBackups(stage: Stage): Promise<void> {
-    const [t, client] = [this.#t, this.#client];
-    const outcome = await getOutcome(
-      client.apply({
-        name: 'vault',
-        services: {
-          keeper: { command: ['sleep', '1h'], volumes: [{ name: 'files' }], constraints: ON_W1 },
-        },
-        volumes: { files: { backup: { live: true } } },
-      }),
+  /**
+   * If 0.8.0 finds an unknown code in a channel's record, the channel falls silent, and a change of
+   * its URL stops the manager. So the channel must still announce its problem after the rollback.
+   */
+  async #checkChannel(stage: Stage): Promise<void> {
+    const outcome = await getOutcome(this.#moveChannel(NEW_CODES));
+    this.#t.equal(outcome, expectOutcome(stage), `a channel for ${NEW_CODES}: ${outcome}`);
+
+    const path = await this.#moveChannel();
+    // An announcement takes a while, so the stages with mixed releases do not wait for it.
+    if (stage.managers !== stage.worker) return;
+    await poll('the open problem to be announced at the new URL', async () =>
+      this.#receiver.to(path).some(({ body }) => body.includes('homeless')),
     );
-    t.equal(outcome, expectOutcome(stage, 'invalidRequest'), `a volume's backup: ${outcome}`);
-    const traefik = await this.#deployment.applyTraefik('new').catch(String);
-    const refusal = stage.managers === 'new' ? /\[upgradeUnfinished\]/ : /\[invalidRequest\]/;
-    t.match(traefik, stage.isFinished ? /^= service traefik\.proxy /m : refusal, "Traefik's file");
-    if (!stage.isFinished) return;
-    const getBackup = async () => (await client.volumes.get('vault.files')).backup;
-    if (stage.worker === 'new') {
-      await poll('the backup of the volume', async () => (await getBackup())?.last);
-      return void t.pass('an upgraded worker backs the volume up');
-    }
-    const taskId = await poll('the task of the backup', async () => (await getBackup())?.taskId);
-    t.match(JSON.stringify(await client.explain(taskId)), /upgrade it to 0\.8\.0/, 'it waits');
+    this.#t.pass('the channel announces its open problem');
   }
 
-  async #checkSetAside(stage: Stage): Promise<void> {
-    const replaced = this.#replaced;
-    if (replaced === null) return;
-    this.#replaced = null;
-    const { name, path } = replaced;
-    if (stage.managers === 'new' && stage.worker === 'old')
-      return void this.#t.ok(existsSync(path), 'an old worker leaves replaced data where it is');
-    await poll('the replaced data to leave its place', async () => !existsSync(path));
-    const folder = join(this.#volumesDir, '.set-aside');
-    const entry = existsSync(folder) && readdirSync(folder).find((each) => each.includes(name));
+  get #volumeFile(): string {
+    return join(this.#deployment.folder, 'w1/data/volumes/w1/vault.files/data/file');
+  }
+
+  async #saveVolume(): Promise<void> {
+    this.#savedText = `text ${++this.#count}`;
+    writeFileSync(this.#volumeFile, this.#savedText);
+    await this.#client.volumes.backup('vault.files');
+  }
+
+  /** Each stage restores the backup that the previous stage has made. */
+  async #checkRestore(): Promise<void> {
+    const { volumes, services } = this.#client;
+    writeFileSync(this.#volumeFile, 'a mistake');
+
+    await volumes.restore(await volumes.planRestore('vault.files'), {
+      recoveryKeys: [this.#recoveryKey],
+    });
     this.#t.equal(
-      typeof entry === 'string' && existsSync(join(folder, entry, 'data', name)),
-      stage.managers === 'new',
-      'upgraded managers and an upgraded worker set replaced data aside',
+      readFileSync(this.#volumeFile, 'utf8'),
+      this.#savedText,
+      'the volume is restored',
     );
-    const isListed = async () =>
-      (await this.#client.volumes.listSetAside()).some((each) => each.name === name);
-    if (stage.isFinished) await poll('the data to be listed', isListed);
-    else this.#t.equal(await isListed(), false, 'the data is not listed yet');
+
+    await services.waitFor('vault.keeper');
+    await this.#saveVolume();
   }
 
-  async #checkRootPrefix({ isFinished }: Stage): Promise<void> {
-    const { services } = this.#client;
-    const id = `late-${++this.#count}`;
-    await services.upsert(id, withRoute({ host: 'live.example', pathPrefix: '/' }));
-    const losers = (await services.list())
-      .filter(({ warnings }) => warnings?.some(({ code }) => code === 'routeConflict'))
-      .map((each) => each.id);
-    this.#t.same(losers.sort(), isFinished ? ['first', id] : [], 'the prefix / takes no new site');
-    await services.delete(id);
-  }
-
-  async #checkManagersVariable({ isFinished }: Stage): Promise<void> {
-    const client = this.#client;
-    const run = { type: 'exec' as const, argv: ['echo', MANAGERS_VARIABLE] };
-    await client.schedules.upsert('managers', { every: '1d', task: { run, constraints: ON_W1 } });
-    const { taskId: id } = await client.schedules.run('managers');
-    const { result } = await client.waitFor(id);
-    const expected = isFinished ? formatManagers(await client.managers.list()) : MANAGERS_VARIABLE;
-    this.#t.equal(result?.output, `${expected}\n`, 'the leader fills in the managers');
-  }
-
-  async #checkPrefetching({ managers }: Stage): Promise<void> {
-    const client = this.#client;
-    const prefetches = async (bursts: number): Promise<boolean> => {
-      for (let count = 0; count < bursts; count++)
-        if ((await this.#work.runBurst(ON_W1)) > SLOTS) return true;
-      return false;
+  async #checkNewFields(stage: Stage): Promise<void> {
+    const dump = { service: 'keeper', dump: ['true'], restore: ['true'] };
+    const files = {
+      mayShrink: withVolume('trial', { live: true, mayShrink: true }),
+      idleTimeout: withVolume('trial', { ...dump, idleTimeout: '2h' }),
+      'a dump as a file': withVolume('trial', { ...dump, restore: { file: 'dump' } }),
     };
-    const run = { type: 'exec' as const, argv: ['sleep', '1h'] };
-    const id = `payment-${++this.#count}`;
-    await client.submit({ id, run, maxAttempts: 1, constraints: ON_W1 });
-    await poll(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
-    this.#t.equal(
-      await prefetches(managers === 'old' ? MAX_BURSTS : 2),
-      managers === 'old',
-      'only old managers prefetch beside a job that runs at most once',
-    );
+
+    for (const [feature, file] of Object.entries(files)) {
+      const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
+      this.#t.equal(outcome, expectOutcome(stage), `${feature}: ${outcome}`);
+    }
+
+    // 0.8.0 does not refuse a reference to a volume, because it takes the reference for plain text.
+    const file = withVolume('trial', dump, { env: { DATA: '${volumes.files}' } });
+    const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
+    const expected = stage.managers === 'old' ? 'accepted' : expectOutcome(stage);
+    this.#t.equal(outcome, expected, `a reference to a volume: ${outcome}`);
+  }
+
+  async #checkSharedTask({ isFinished }: Stage): Promise<void> {
+    const client = this.#client;
+    const options = { id: `shared-${++this.#count}`, delay: '1d' };
+    const first = new AbortController();
+    const running = getOutcome(client.run('echo', null, { ...options, signal: first.signal }));
+    await poll('the shared task', () => client.getTask(options.id).catch(() => null));
+
+    await this.#deployment.clients.old.submit('echo', null, options);
+    first.abort();
+    await running;
+
+    const { state } = await client.getTask(options.id);
+    this.#t.equal(state, isFinished ? 'pending' : 'cancelled', `a shared task is ${state}`);
+    await this.#remove(options.id);
+  }
+
+  async #checkAbortedStep({ worker, isFinished }: Stage): Promise<void> {
+    const client = this.#client;
+    const { id } = await client.submit('endsQuietly', null, { constraints: ON_W1 });
+    await poll('the step to run', async () => (await client.getTask(id)).progress);
     await client.cancel(id);
     await client.waitFor(id);
-    await client.deleteTask(id);
-    if (managers === 'new') this.#t.ok(await prefetches(MAX_BURSTS), 'prefetching resumes');
+
+    const outcome = await getOutcome(client.retry(id));
+    const expected = isFinished && worker === 'new' ? 'retryRejected' : 'accepted';
+    this.#t.equal(outcome, expected, `the retry of an aborted step: ${outcome}`);
+    await this.#remove(id);
+  }
+
+  async #checkStream({ worker, isFinished }: Stage): Promise<void> {
+    if (worker === 'old') return;
+    const client = this.#client;
+    const { id } = await client.submit('emits', 'hello', { constraints: ON_W1, maxAttempts: 1 });
+    const { result } = await client.waitFor(id);
+
+    if (isFinished) {
+      const events = [];
+      for await (const event of client.stream(id)) events.push(event);
+      this.#t.match(events, [{ type: 'chunk', value: 'hello' }, { type: 'end' }], 'a stream');
+    } else this.#t.match(JSON.stringify(result), /upgradeUnfinished/, 'emit is refused');
+    await this.#remove(id);
+  }
+
+  /** The ledger would take a task that has not succeeded for a fault. */
+  async #remove(id: string): Promise<void> {
+    await getOutcome(this.#client.cancel(id));
+    await this.#client.waitFor(id);
+    await this.#client.deleteTask(id);
   }
 }

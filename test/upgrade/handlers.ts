@@ -40,6 +40,16 @@ export default {
     return release;
   },
 
+  /** After a cancel, its step returns without an error, as the clients of some models do. */
+  endsQuietly: (_: unknown, { step, progress }: HandlerContext) =>
+    step('answer', ({ signal }) => {
+      progress(0.5);
+      return hang(signal).catch(() => 'half an answer');
+    }),
+
+  emits: (chunk: string, { step }: HandlerContext) =>
+    step('answer', ({ emit }) => emit(chunk), { maxAttempts: 1 }),
+
   /** The first try of its step times out. */
   async timesOut(_: unknown, context: HandlerContext) {
     await context.step('first', async ({ signal }) => {

@@ -16,7 +16,6 @@ const RATE_LIMITS = {
 /** With this limit, inputs leave memory once a backlog has 1 MiB of them. */
 const MAX_STATE_BYTES = 64 << 20;
 const BACKLOG_PER_STAGE = 1500;
-const BURST_LENGTH = 200;
 const ORDER = {
   value: [1250, new Date(0).toJSON(), 'no stock', '9223372036854775809', 7, 402, 'word', 'child'],
   effects: ['first', 'try 1', 'try 2', 'second', 'third'],
@@ -45,8 +44,6 @@ export function repeat(t: Test, pauseMs: number, action: () => Promise<unknown>)
   t.teardown(async () => void (await stop()));
   return stop;
 }
-
-type Constraints = { label: string; operator: 'in'; values: string[] }[];
 
 /** A stage is a time in which all workers run one release. */
 interface Stage {
@@ -84,11 +81,7 @@ export class Workload {
     await this.client.signal(id, 'go', 'word');
   }
 
-  async #submitEchoes(
-    queue: string,
-    length: number,
-    constraints: Constraints = [],
-  ): Promise<string[]> {
+  async #submitEchoes(queue: string, length: number): Promise<string[]> {
     const tasks = Array.from({ length }, () => {
       const id = `${queue}-${++this.#count}`;
       const run = {
@@ -96,28 +89,12 @@ export class Workload {
         name: 'echo',
         input: randomBytes(450).toString('hex'),
       } as const;
-      return { id, queue, run, constraints, labels: { id }, headers: { trace: id } };
+      return { id, queue, run, labels: { id }, headers: { trace: id } };
     });
     await this.client.submitMany(tasks);
     for (const { id, run, labels } of tasks)
       this.ledger.expected.set(id, { value: [run.input, labels, id], effects: ['run'] });
     return tasks.map(({ id }) => id);
-  }
-
-  /** Runs a backlog of quick tasks, and returns the most that were assigned at the same time. */
-  async runBurst(constraints: Constraints): Promise<number> {
-    const queue = `burst-${++this.#count}`;
-    // A node prefetches nothing while it could run a backlog whose rate limit opens within a second
-    // (docs/reference/placement-rules.md#prefetching), so that backlog would hide every difference.
-    await this.client.queues.pause('backlog');
-    const ids = await this.#submitEchoes(queue, BURST_LENGTH, constraints);
-    const tasks = await Promise.all(ids.map((id) => this.client.waitFor(id)));
-    await this.client.queues.resume('backlog');
-    const attempts = tasks.flatMap((task) => task.attempts);
-    const countAt = (at: number): number =>
-      attempts.filter(({ assignedAt, finishedAt }) => assignedAt <= at && at < (finishedAt ?? 0))
-        .length;
-    return Math.max(...attempts.map(({ assignedAt }) => countAt(assignedAt)));
   }
 
   async #submitOrder(nap: string): Promise<string> {

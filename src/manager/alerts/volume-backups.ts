@@ -6,13 +6,13 @@ import {
 } from '../../cluster/queries/volume-backups.js';
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
-import { type ClusterState } from '../../cluster/state/state.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { formatBytes } from '../../model/bytes.js';
 import { formatDuration } from '../../model/durations.js';
 import { must } from '../../model/invariant.js';
 import { inScope, type Scope } from '../../model/scope.js';
-import { type VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
+import type { VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
 import type { Replica } from '../replica/replica.js';
 import { summarizeVolumeBackups } from '../summaries/volume-backups.js';
 

@@ -12,8 +12,8 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { type Volume } from '../../../model/volume.js';
-import { type VolumeBackups } from '../../../model/volume-backup.js';
+import type { Volume } from '../../../model/volume.js';
+import type { VolumeBackups } from '../../../model/volume-backup.js';
 import type { Controller } from './controller.js';
 
 const INTERVAL_MS = 1000;

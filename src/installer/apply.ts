@@ -344,6 +344,7 @@ async function finish(
       const volumes = new LostVolumes(api, restored, {
         machines: context.file.machines,
         lostNodes: context.restore?.lostNodes ?? [],
+        uncheckedVolumes: context.restore?.uncheckedVolumes ?? [],
         keys: readRecoveryKeys(context.recoveryKeyFiles),
         keyFiles: context.recoveryKeyFiles,
       });

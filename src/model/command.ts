@@ -264,6 +264,8 @@ type CommandBody =
       readonly id: string;
       readonly nodeId: NodeId;
       readonly parts: readonly RestorePart[];
+      /** Makes the restore a test, which replaces nothing, and reserves this memory for its instances. */
+      readonly test?: { readonly memoryMiB: number };
     }
   | {
       readonly type: 'advanceRestore';

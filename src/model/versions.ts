@@ -118,6 +118,8 @@ export const RULES = {
   repeatedMigrations: { since: 6 },
   /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
   restoreHoldsWaits: { since: 6 },
+  /** `restoreVolume` can submit a test, which a volume's record remembers beside its backup's task. */
+  restoreTests: { since: 6 },
   /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
   rootPrefixIsNoPrefix: { since: 5 },
   /** A service stores since when it has had each part of its route (queries/routes.ts). */

@@ -76,6 +76,11 @@ export interface RestorePart {
   readonly replacedId: string | null;
   /** Null for a volume with `backup: false`, which is created empty. */
   readonly source: RestoreSource | null;
+  /**
+   * With `skip`, the restored dump is not checked. With `warn`, the dump command has changed since the
+   * backup, so a small result is accepted. `apply` only copies this field, as a manager of 0.8.0 does.
+   */
+  readonly check?: 'skip' | 'warn';
 }
 
 export type RestorePhase = 'checking' | 'loading' | 'done';
@@ -99,6 +104,12 @@ export interface VolumeBackups {
   readonly restore:
     | (RestorePart & { readonly nodeId: NodeId; readonly phase: RestorePhase })
     | null;
+  /** The unfinished test of a restore that a user has asked for by this volume's name. */
+  readonly test?: {
+    readonly taskId: TaskId;
+    readonly nodeId: NodeId;
+    readonly parts: readonly RestorePart[];
+  };
 }
 
 export const createVolumeBackups = (name: string, sinceAt: ClusterTime): VolumeBackups => ({

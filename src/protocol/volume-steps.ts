@@ -19,11 +19,24 @@ export interface RestoredVolume extends VolumeRef {
   readonly isForPrograms: boolean;
 }
 
+export interface DumpCheck {
+  /** The volume's current dump command, and for how long that command may write nothing. */
+  readonly dump: readonly string[];
+  readonly idleTimeoutMs: number;
+  /** Whether another command has made the backup, so that the sizes may differ for a good reason. */
+  readonly hasDumpChanged: boolean;
+}
+
 /** A temporary instance of a service, and the dumps that it loads. */
 export interface Loader {
   readonly assignment: Assignment;
   readonly ready: readonly string[] | null;
-  readonly dumps: readonly { readonly name: string; readonly command: DumpCommands['restore'] }[];
+  readonly dumps: readonly {
+    readonly name: string;
+    readonly command: DumpCommands['restore'];
+    /** How the restored data is checked. Missing if the user skips the check, or if the leader is of 0.8.0. */
+    readonly check?: DumpCheck;
+  }[];
 }
 
 export interface StepResults {
@@ -41,7 +54,13 @@ export interface StepResults {
   /** The backup exists once this has succeeded. */
   finishBackup: object;
   /** With `isDone`, an earlier attempt has replaced the volumes, and `volumes` are the new volumes. */
-  beginRestore: { readonly isDone: boolean; readonly volumes: readonly RestoredVolume[] };
+  beginRestore: {
+    readonly isDone: boolean;
+    readonly volumes: readonly RestoredVolume[];
+    /** A leader of 0.8.0 sends neither of these two fields. */
+    readonly isTest?: boolean;
+    readonly loaders?: readonly Loader[];
+  };
   signDownload: { readonly url: string };
   /** The worker repeats this step until no task is `running` on the old volumes. */
   stopUsers: { readonly running: number; readonly loaders: readonly Loader[] };

@@ -41,23 +41,33 @@ export function describeSizes({ size, predecessor }: PlannedSizes): string[] {
 
 /** What a user must know before a restore, as whole sentences. */
 export function describeRestorePlan(
-  { nodeId, volumes, services, warnings }: RestorePlan,
+  { nodeId, volumes, services, temporaryServices = [], isTest, warnings }: RestorePlan,
   nowMs: WallTime,
 ): string[] {
+  const place = isTest ? `in a temporary directory on node ${nodeId}` : `on node ${nodeId}`;
   const lines = volumes.flatMap(({ name, backup, replaces, ...sizes }) => [
     backup === null
-      ? `Volume ${name} says backup: false, so it will be created EMPTY on node ${nodeId}.`
-      : `Volume ${name} will be restored on node ${nodeId} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`,
+      ? `Volume ${name} says backup: false, so it will be created EMPTY ${place}.`
+      : `Volume ${name} will be restored ${place} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`,
     ...describeSizes(sizes),
-    ...(replaces === null
+    ...(replaces === null || isTest
       ? []
       : [
           `  Any data that the volume has on node ${replaces.nodeId} will be set aside there, and will no longer be used.`,
         ]),
   ]);
+
+  if (isTest) lines.unshift('This is only a test. Nothing will be stopped or replaced.');
   if (services.length > 0)
     lines.push(
       `These services will be stopped once the backups are checked, and then started again: ${services.join(', ')}.`,
     );
+
+  const reach = isTest
+    ? 'It will have no network, and no access to the live data'
+    : 'It will get no requests, but it may act on that data unless it looks at QUORATE_TEMPORARY_INSTANCE';
+  for (const id of temporaryServices)
+    lines.push(`A temporary instance of ${id} will be started on the restored data. ${reach}.`);
+
   return [...lines, ...warnings.map((text) => `Warning: ${text}.`)];
 }

@@ -25,6 +25,7 @@ interface ApplyFlags extends Flags {
   readonly drill?: boolean;
   readonly withSecrets?: boolean;
   readonly lost?: string[];
+  readonly skipCheck?: string[];
   readonly yes?: boolean;
 }
 
@@ -81,6 +82,11 @@ const apply = (): Command =>
     .option(
       '--lost <name>',
       'with --restore: this worker is gone for good, so restore its volumes on the machines of the file (repeatable)',
+      (name: string, names: string[] = []) => [...names, name],
+    )
+    .option(
+      '--skip-check <volume>',
+      "with --restore: do not check that the service finds this volume's restored dump (repeatable)",
       (name: string, names: string[] = []) => [...names, name],
     )
     .option('--yes', 'with --restore: confirm that the old cluster is off for good')
@@ -177,8 +183,8 @@ const login = (): Command =>
     });
 
 function toRestoreOptions(flags: ApplyFlags) {
-  const { restore, backup, cluster, drill, withSecrets, lost, yes } = flags;
-  const stray = Object.entries({ backup, cluster, drill, lost }).find(
+  const { restore, backup, cluster, drill, withSecrets, lost, skipCheck, yes } = flags;
+  const stray = Object.entries({ backup, cluster, drill, lost, 'skip-check': skipCheck }).find(
     ([, value]) => value !== undefined,
   );
   if (restore !== true && stray !== undefined)
@@ -192,6 +198,7 @@ function toRestoreOptions(flags: ApplyFlags) {
     isDrill: drill === true,
     withSecrets: withSecrets === true,
     lostNodes: lost ?? [],
+    uncheckedVolumes: skipCheck ?? [],
     confirm: async (question: string) => yes === true || (await confirm(question)),
   };
 }

@@ -2,8 +2,9 @@ import type { Command } from 'commander';
 import { findKey } from '../../backups/keys.js';
 import type { Client } from '../../client/client.js';
 import { readRecoveryKeys } from '../../installer/recovery-keys.js';
+import type { RestorePlan } from '../../protocol/schemas/volume-backups.js';
 import { describeRestorePlan } from '../../protocol/volume-text.js';
-import { EXIT, ExitError } from '../../terminal/exit.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { formatBytes, printList, printResult, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
@@ -19,6 +20,8 @@ interface RestoreFlags extends ClusterFlags {
   readonly node?: string;
   readonly backup?: string;
   readonly recoveryKeyFile?: readonly string[];
+  readonly test?: boolean;
+  readonly skipCheck?: readonly string[];
   readonly yes?: boolean;
 }
 
@@ -70,6 +73,15 @@ export const restoreCommand = (): Command =>
         'the file with the recovery key (default: the keys that quorate cluster apply has saved on this computer)',
       ),
     )
+    .option(
+      '--test',
+      'only rehearse the restore, in isolation, while the services keep running. The exit code is 0 if the data came back',
+    )
+    .option(
+      '--skip-check <volume>',
+      "do not check that the service finds this volume's restored dump, as for a cache whose keys have expired (repeatable)",
+      (name: string, names: string[] = []) => [...names, name],
+    )
     .option('--yes', 'do not ask for confirmation')
     .action((name: string, flags: RestoreFlags) =>
       withClient(flags, (client) => restore(client, name, flags)),
@@ -80,15 +92,19 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
   const id = await resolveId(client, 'volume', name, true);
   const plan = await client.volumes.planRestore(
     id,
-    omitUndefined({ nodeId: flags.node, backup: flags.backup }),
+    omitUndefined({ nodeId: flags.node, backup: flags.backup, test: flags.test }),
   );
   for (const { backup } of plan.volumes) if (backup !== null) findKey(backup, recoveryKeys);
+  const skipCheck = (flags.skipCheck ?? []).map((each) => findPlanned(plan, each));
+
   for (const line of describeRestorePlan(plan, clusterNowMs())) printStderr(sanitize(line));
-  if (flags.yes !== true && !(await confirm('Restore?'))) throw new ExitError(EXIT.failed);
+  const isAgreed = plan.isTest || flags.yes || (await confirm('Restore?'));
+  if (!isAgreed) throw new ExitError(EXIT.failed);
+
   const following = new AbortController();
   const onTask = (taskId: string): void => {
     printStderr(
-      `The restore continues even if this command ends. To stop it, run quorate cancel ${taskId}`,
+      `The ${plan.isTest ? 'test' : 'restore'} continues even if this command ends. To stop it, run quorate cancel ${taskId}`,
     );
     // The restore does not depend on its log, which may be lost with a worker.
     printLog(
@@ -97,9 +113,25 @@ async function restore(client: Client, name: string, flags: RestoreFlags): Promi
       'stderr',
     ).catch(() => {});
   };
-  await client.volumes.restore(plan, { recoveryKeys, onTask }).finally(() => following.abort());
-  const names = plan.volumes.map((volume) => volume.name).join(' and ');
-  const next =
-    plan.services.length > 0 ? `. Its services are starting: ${plan.services.join(', ')}` : '';
-  printResult(flags, plan, `restored ${names} on node ${plan.nodeId}${next}`);
+  const { warnings } = await client.volumes
+    .restore(plan, { recoveryKeys, skipCheck, onTask })
+    .finally(() => following.abort());
+
+  for (const warning of warnings) printStderr(`Warning: ${sanitize(warning)}.`);
+  printResult(flags, { ...plan, warnings: [...plan.warnings, ...warnings] }, describeSuccess(plan));
+}
+
+/** The full name of a volume of the plan, which the user may have named without its application. */
+function findPlanned({ volumes }: RestorePlan, given: string): string {
+  const names = volumes.map(({ name }) => name);
+  const found = names.includes(given) ? given : names.find((name) => name.endsWith(`.${given}`));
+  if (found !== undefined) return found;
+  throw new UsageError(`--skip-check ${given}: this restore has only ${names.join(' and ')}`);
+}
+
+function describeSuccess({ volumes, nodeId, services, isTest }: RestorePlan): string {
+  const names = volumes.map(({ name }) => name).join(' and ');
+  if (isTest) return `the test of ${names} on node ${nodeId} has passed. Nothing was changed`;
+  const next = services.length > 0 ? `. Its services are starting: ${services.join(', ')}` : '';
+  return `restored ${names} on node ${nodeId}${next}`;
 }

@@ -17,7 +17,11 @@ export interface VolumeTaskOptions {
 const STORE_WAIT = '15s';
 
 /** Opens the key of each backup in a plan. Throws recoveryKeyWrong or backupDamaged. */
-export async function toRestoreRequest(plan: RestorePlan, recoveryKeys: readonly string[]) {
+export async function toRestoreRequest(
+  plan: RestorePlan,
+  recoveryKeys: readonly string[],
+  skipCheck: readonly string[],
+) {
   const { openBackupKey } = await import('../../backups/file-key.js');
   const volumes = [];
   for (const { name, replaces, backup, header } of plan.volumes)
@@ -25,9 +29,23 @@ export async function toRestoreRequest(plan: RestorePlan, recoveryKeys: readonly
       name,
       replacedId: replaces?.id ?? null,
       backupId: backup?.id ?? null,
+      ...(skipCheck.includes(name) && { skipCheck: true }),
       fileKey: backup && openBackupKey(backup, Buffer.from(header ?? '', 'base64'), recoveryKeys),
     });
-  return { params: { id: volumes[0]?.name ?? '' }, body: { nodeId: plan.nodeId, volumes } };
+
+  const body = { nodeId: plan.nodeId, volumes, ...(plan.isTest && { test: true }) };
+  return { params: { id: volumes[0]?.name ?? '' }, body };
+}
+
+/** Why a backup or a restore has failed. If the worker has added a line of advice, that line comes last. */
+export function describeTaskError(taskId: string, { result }: Pick<TaskView, 'result'>): string {
+  const [reason, ...advice] = `${result?.error}`.split('\n');
+  return [`${reason}. See quorate logs ${taskId}`, ...advice].join('.\n');
+}
+
+/** The warnings that the worker has written into the log of a restore. */
+export function listRestoreWarnings({ result }: Pick<TaskView, 'result'>): string[] {
+  return [...new Set(result?.output?.match(/(?<=^warning: ).*/gm))];
 }
 
 /** `client.volumes`: named directories whose data outlives a task. */
@@ -157,17 +175,20 @@ export class VolumesApi {
 
   /**
    * Checks whether a volume can be restored, and returns what `restore` would do. It changes nothing.
-   * By default, the newest backup is restored on the volume's own node. Needs the role execute.
+   * By default, the newest backup is restored on the volume's own node. With `test`, the plan is for
+   * a rehearsal in isolation, which stops and replaces nothing. Needs the role execute.
    *
    * @throws QuorateError backupNotFound, backupDamaged; volumeConflict if the node lacks space or
    * cannot run the volume's services.
    */
   planRestore(
     name: string,
-    options: { readonly nodeId?: string; readonly backup?: string } = {},
+    options: { readonly nodeId?: string; readonly backup?: string; readonly test?: boolean } = {},
   ): Promise<RestorePlan> {
-    checkOptions('volumes.planRestore', options, { nodeId: true, backup: true });
-    const input = { params: { id: name }, query: options };
+    checkOptions('volumes.planRestore', options, { nodeId: true, backup: true, test: true });
+    const { test, ...choice } = options;
+    const query = test ? ({ ...choice, test: 'true' } as const) : choice;
+    const input = { params: { id: name }, query };
     return this.#caller.request('planVolumeRestore', input, this.#caller.limitsFor(STORE_WAIT));
   }
 
@@ -176,30 +197,38 @@ export class VolumesApi {
    * The plan's services are stopped meanwhile, and the old data is set aside. `recoveryKeys` never
    * leave this process: the cluster gets only the keys of the plan's backups. Needs the role execute.
    *
+   * Each restored dump is checked before the switch, unless `skipCheck` has the full name of its
+   * volume. `warnings` says what could not be checked. A plan for a test resolves if the test passes.
+   *
    * @throws QuorateError recoveryKeyWrong; volumeConflict if the plan is outdated; volumeTaskFailed
    * if the task has failed or was cancelled. No data is deleted in any of these cases.
    */
   async restore(
     plan: RestorePlan,
-    options: VolumeTaskOptions & { readonly recoveryKeys: readonly string[] },
-  ): Promise<void> {
-    checkOptions('volumes.restore', options, { recoveryKeys: true, onTask: true });
-    const input = await toRestoreRequest(plan, options.recoveryKeys);
+    options: VolumeTaskOptions & {
+      readonly recoveryKeys: readonly string[];
+      readonly skipCheck?: readonly string[];
+    },
+  ): Promise<{ readonly warnings: string[] }> {
+    checkOptions('volumes.restore', options, { recoveryKeys: true, skipCheck: true, onTask: true });
+    const input = await toRestoreRequest(plan, options.recoveryKeys, options.skipCheck ?? []);
     const { taskId } = await this.#caller.request(
       'restoreVolume',
       input,
       this.#caller.limitsFor(STORE_WAIT),
     );
-    await this.#follow(taskId, options);
+    return { warnings: listRestoreWarnings(await this.#follow(taskId, options)) };
   }
 
-  async #follow(taskId: string, { onTask }: VolumeTaskOptions): Promise<void> {
+  async #follow(taskId: string, { onTask }: VolumeTaskOptions): Promise<TaskView> {
     onTask?.(taskId);
-    const { state, result } = await this.#waitFor(taskId);
-    if (state !== 'succeeded')
-      throw new QuorateError(
-        'volumeTaskFailed',
-        `task ${taskId} ${state === 'failed' ? 'has failed' : 'was cancelled'}: ${result?.error}. See quorate logs ${taskId}`,
-      );
+    const task = await this.#waitFor(taskId);
+    if (task.state === 'succeeded') return task;
+
+    const end = task.state === 'failed' ? 'has failed' : 'was cancelled';
+    throw new QuorateError(
+      'volumeTaskFailed',
+      `task ${taskId} ${end}: ${describeTaskError(taskId, task)}`,
+    );
   }
 }

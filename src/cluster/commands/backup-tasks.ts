@@ -1,4 +1,5 @@
 import type { Task } from '../../model/model.js';
+import { queueOf } from '../../model/queue.js';
 import { listTaskRecords } from '../queries/volume-backups.js';
 import type { ApplyContext } from '../state/state.js';
 import { updateNode } from './node-changes.js';
@@ -9,8 +10,11 @@ const MAX_REASON_CHARS = 512;
  * Called when a task that backs up or restores volumes finishes. If a restore has not replaced its
  * volumes by now, they become ready again with their old data.
  */
-export function onBackupTaskFinished(context: ApplyContext, { id, status }: Task): void {
+export function onBackupTaskFinished(context: ApplyContext, task: Task): void {
+  const { id, status } = task;
   const { volumes, nowMs } = context.state;
+  volumes.forgetTest(queueOf(task), id);
+
   const error = status.result?.error ?? status.attempts.at(-1)?.reason ?? `it was ${status.state}`;
   const failed = { taskId: id, reason: error.slice(0, MAX_REASON_CHARS), at: nowMs };
   for (const record of listTaskRecords(context.state, id)) {

@@ -16,7 +16,8 @@
  *   checking   The worker downloads and checks each backup, and unpacks archives into new
  *              directories. The old volumes still serve.
  *   loading    Everything that uses the old volumes is stopped, and nothing can start on them. The
- *              worker loads dumps into the new directories, through a temporary instance.
+ *              worker loads dumps into the new directories, through a temporary instance or as files,
+ *              and checks that each service finds its data there.
  *   done       One command has replaced all the volumes by volumes with new ids. The workers set
  *              the old directories aside, and give the new directories their names.
  *
@@ -28,6 +29,9 @@
  *   directory before `done`, nor an old directory after `done`, can ever serve.
  * - A worker removes a new directory only if the leader lists neither its attempt nor its volume.
  * - A volume that is being restored cannot be created, moved, deleted or backed up.
+ *
+ * A test of a restore loads and checks its dumps in isolation, while the old volumes serve. Its task
+ * is never the `taskId` of a record. So a test cannot enter a later phase, and backups continue.
  *
  * Reasons: docs/decisions/volume-backups.md.
  */
@@ -53,10 +57,12 @@ import { putVolume } from './declared-volumes.js';
 import { updateNode } from './node-changes.js';
 import { findFreeId } from './services.js';
 import { addTask, cancel, requestStop, supersedeAttempt } from './tasks.js';
-import { checkNoRestore, conflict, discard } from './volumes.js';
+import { cancelTest, checkNoRestore, conflict, discard } from './volumes.js';
 
 /** A dump that writes without end must not keep all later backups from running. */
 const BACKUP_TIMEOUT_MS = 12 * 3_600_000;
+/** What a user would type after `quorate volumes` for each kind of task. */
+const COMMAND_WORDS = { backup: ['backup'], restore: ['restore'], test: ['restore', '--test'] };
 const STOP_REASON = 'its volume is being restored';
 
 const getRecord = ({ volumes, nowMs }: ClusterState, name: string): VolumeBackups =>
@@ -84,8 +90,8 @@ export function storePolicies(
 
   // Forget the names that were declared once, but never became volumes.
   const claims = getVolumeClaims(state);
-  for (const { name, taskId } of [...volumes.backups.values()])
-    if (taskId === null && !claims.has(name) && !volumes.byName.has(name))
+  for (const { name, taskId, test } of [...volumes.backups.values()])
+    if (taskId === null && test === undefined && !claims.has(name) && !volumes.byName.has(name))
       volumes.removeBackups(name);
 }
 
@@ -111,17 +117,17 @@ function replaceBackup(context: ApplyContext, name: string): void {
   if (isBackingUp) supersedeAttempt(context, task, 'the dump command has changed');
 }
 
-/** The task asks for no resources, so it can run on a full node. Its queue is the volume's name. */
+/** By default the task asks for no resources, so it can run on a full node. Its queue is the volume's name. */
 function addBackupTask(
   context: ApplyContext,
-  verb: 'backup' | 'restore',
+  verb: keyof typeof COMMAND_WORDS,
   name: string,
   options: Partial<StoredOptions>,
 ): TaskId {
   const id = findFreeId(context, `${name}:${verb}`);
   const run = {
     type: 'exec',
-    argv: ['quorate', 'volumes', verb, name],
+    argv: ['quorate', 'volumes', ...COMMAND_WORDS[verb], name],
     env: {},
     cwd: null,
   } as const;
@@ -183,10 +189,8 @@ export function recordVolumeBackup(
   return { code: 'ok', revision: index };
 }
 
-export function restoreVolume(
-  context: ApplyContext,
-  { id, nodeId, parts }: CommandOf<'restoreVolume'>,
-): Outcome {
+export function restoreVolume(context: ApplyContext, command: CommandOf<'restoreVolume'>): Outcome {
+  const { id, nodeId, parts, test } = command;
   const { state, index } = context;
   const { volumes } = state;
   if (!state.nodes.has(nodeId)) return { code: 'nodeNotFound', nodeId };
@@ -204,6 +208,9 @@ export function restoreVolume(
         `the cluster has ${MAX_VOLUMES} volumes, which is the limit: delete one`,
       );
   }
+  if (test !== undefined) return beginTest(context, command, test.memoryMiB);
+
+  for (const { name } of parts) cancelTest(context, name, STOP_REASON);
   const taskId = addBackupTask(context, 'restore', id, { pinnedNodeId: nodeId });
   for (const part of parts) {
     const record = getRecord(state, part.name);
@@ -211,6 +218,30 @@ export function restoreVolume(
     if (record.taskId !== null && record.restore === null)
       cancel(context, record.taskId, STOP_REASON);
   }
+  return { code: 'ok', revision: index };
+}
+
+function beginTest(
+  context: ApplyContext,
+  { id, nodeId, parts }: CommandOf<'restoreVolume'>,
+  memoryMiB: number,
+): Outcome {
+  const { state, index } = context;
+  const record = getRecord(state, id);
+  if (record.test !== undefined)
+    return conflict(
+      id,
+      `another test of its restore is running: wait for that, or run quorate cancel ${record.test.taskId}`,
+    );
+
+  const taskId = addBackupTask(context, 'test', id, {
+    pinnedNodeId: nodeId,
+    resources: { cpuMillis: 0, memoryMiB, slots: 0 },
+    // A test is not urgent, so it must not preempt the jobs on its node.
+    priority: 0,
+    timeout: BACKUP_TIMEOUT_MS,
+  });
+  state.volumes.putBackups({ ...record, test: { taskId, nodeId, parts } });
   return { code: 'ok', revision: index };
 }
 

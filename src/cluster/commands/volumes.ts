@@ -31,6 +31,14 @@ export function checkNoRestore({ volumes }: ClusterState, name: string): Outcome
   );
 }
 
+/** Ends the test of a volume's restore, if there is such a test. Its worker can take no further steps. */
+export function cancelTest(context: ApplyContext, name: string, reason: string): void {
+  const test = context.state.volumes.backups.get(name)?.test;
+  if (test === undefined) return;
+  context.state.volumes.forgetTest(name, test.taskId);
+  cancel(context, test.taskId, reason);
+}
+
 /** Asks a node's worker for an empty volume. One that no worker has declared yet is given up. */
 export function createVolume(
   context: ApplyContext,
@@ -127,6 +135,8 @@ export function deleteVolume(
     .sort();
   if (other !== undefined)
     return conflict(id, `node ${other} has a copy of it: first remove that directory, or the node`);
+
+  cancelTest(context, id, 'its volume was deleted');
   const taskId = state.volumes.backups.get(id)?.taskId;
   state.volumes.removeBackups(id);
   if (taskId) cancel(context, taskId, 'its volume was deleted');
@@ -161,6 +171,9 @@ export function distrustVolumes(context: ApplyContext): void {
   const taskIds = [...state.volumes.backups.values()].flatMap(({ taskId }) => taskId ?? []);
   for (const taskId of new Set(taskIds.sort()))
     cancel(context, taskId, 'the cluster was restored', true);
+  for (const name of [...state.volumes.backups.keys()].sort())
+    cancelTest(context, name, 'the cluster was restored');
+
   // After a salvage, the state may name a task whose record is lost.
   for (const record of [...state.volumes.backups.values()].sort((a, b) =>
     a.name < b.name ? -1 : 1,

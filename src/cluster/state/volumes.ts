@@ -25,6 +25,14 @@ export class Volumes {
     if (this.backups.delete(name)) this.dirtyBackups.set(name, null);
   }
 
+  /** Does nothing unless this task is the test of the volume's restore. */
+  forgetTest(name: string, taskId: TaskId): void {
+    const record = this.backups.get(name);
+    if (record?.test?.taskId !== taskId) return;
+    const { test: _, ...rest } = record;
+    this.putBackups(rest);
+  }
+
   /** The task that is about to replace this volume, or null. */
   findRestoreTask(name: string): TaskId | null {
     const record = this.backups.get(name);

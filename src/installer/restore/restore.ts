@@ -37,6 +37,8 @@ export interface RestoreOptions extends RestoreRequest {
   readonly withSecrets: boolean;
   /** The workers that are not in the file, and that the user has declared lost with --lost. */
   readonly lostNodes: readonly string[];
+  /** The names from --skip-check. */
+  readonly uncheckedVolumes: readonly string[];
   /** Resolves with whether the user agrees. */
   confirm(question: string): Promise<boolean>;
 }
@@ -79,6 +81,10 @@ export class Restore {
         `--restore needs the cluster's recovery key, and ${getKeyFolder()} has no keys. Name the key's file with --recovery-key-file`,
       );
     if (this.usesStore) readCredentials();
+  }
+
+  get uncheckedVolumes(): readonly string[] {
+    return this.#options.uncheckedVolumes;
   }
 
   get lostNodes(): readonly string[] {

@@ -4,7 +4,11 @@
  * newer data than any backup.
  */
 
-import { toRestoreRequest } from '../../client/resources/volumes.js';
+import {
+  describeTaskError,
+  listRestoreWarnings,
+  toRestoreRequest,
+} from '../../client/resources/volumes.js';
 import { FINISHED } from '../../model/model.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
@@ -26,6 +30,8 @@ export interface LostVolumesOptions {
   readonly machines: readonly Machine[];
   /** The names from --lost. */
   readonly lostNodes: readonly string[];
+  /** The names from --skip-check. */
+  readonly uncheckedVolumes?: readonly string[];
   readonly keys: readonly string[];
   /** The paths from --recovery-key-file, which the printed commands need too. */
   readonly keyFiles: readonly string[];
@@ -54,6 +60,10 @@ export class LostVolumes {
   async restore(): Promise<unknown[]> {
     await this.#waitForOmittedNodes();
     const errors: unknown[] = await this.#checkLostNodes();
+    const known = (await this.#list()).map(({ name }) => name);
+    for (const name of this.#options.uncheckedVolumes ?? [])
+      if (!known.includes(name)) print(`--skip-check ${name}: no volume has that full name.`);
+
     for (;;) {
       const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
       // A dump also fills the other volumes of its service, so the volumes with backups come first.
@@ -245,16 +255,23 @@ export class LostVolumes {
       for (const line of describeSizes(sizes)) print(sanitize(line));
     }
     for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
-    const request = await toRestoreRequest(plan, this.#options.keys);
+    for (const id of plan.temporaryServices ?? [])
+      print(`A temporary instance of ${id} will be started on the restored data.`);
+
+    const { keys, uncheckedVolumes = [] } = this.#options;
+    const request = await toRestoreRequest(plan, keys, uncheckedVolumes);
     return (await this.#api.call('restoreVolume', request)).taskId;
   }
 
   async #waitForTask(name: string, id: string): Promise<void> {
     for (; ; await sleep(systemClock, POLL_MS)) {
-      const { state, result } = await this.#api.call('getTask', { params: { id } });
-      if (state === 'succeeded') return print(`The volume ${name} is ready.`);
-      if (FINISHED.has(state))
-        throw new QuorateError('volumeTaskFailed', `${result?.error}. See quorate logs ${id}`);
+      const task = await this.#api.call('getTask', { params: { id } });
+      if (!FINISHED.has(task.state)) continue;
+      if (task.state !== 'succeeded')
+        throw new QuorateError('volumeTaskFailed', describeTaskError(id, task));
+
+      for (const warning of listRestoreWarnings(task)) print(`Warning: ${sanitize(warning)}.`);
+      return print(`The volume ${name} is ready.`);
     }
   }
 }

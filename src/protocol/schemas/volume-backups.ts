@@ -105,7 +105,11 @@ export const VolumeTaskResponseSchema = Type.Object({
 });
 
 const BackupId = Type.String({ maxLength: 128 });
+const IsTest = Type.Boolean({
+  description: 'Only test the restore, in isolation. Nothing is stopped or replaced',
+});
 export const RestoreQuerySchema = Query({
+  test: Type.Enum(['true', 'false'], { description: 'Plan only a test of the restore' }),
   nodeId: Id,
   backup: {
     ...BackupId,
@@ -160,12 +164,20 @@ export const RestorePlanSchema = Type.Object({
     },
   ),
   services: Type.Array(Type.String(), { description: 'The services that will be stopped' }),
+  temporaryServices: Type.Optional(
+    Type.Array(Type.String(), {
+      description:
+        'The services that will be started on the restored data, to load or check a dump',
+    }),
+  ),
+  isTest: Type.Optional(IsTest),
   warnings: Type.Array(Type.String()),
 });
 /** What a restore of a volume would do. */
 export type RestorePlan = Static<typeof RestorePlanSchema>;
 
 export const RestoreBodySchema = Closed({
+  test: Type.Optional(IsTest),
   nodeId: Id,
   volumes: Type.Array(
     Closed({
@@ -173,6 +185,9 @@ export const RestoreBodySchema = Closed({
       replacedId: Nullable(Type.String({ maxLength: 64 })),
       backupId: Nullable(BackupId),
       fileKey: Nullable(Type.String({ pattern: '^[0-9a-f]{32}$', writeOnly: true })),
+      skipCheck: Type.Optional(
+        Type.Boolean({ description: 'Do not check that the service finds the data of this dump' }),
+      ),
     }),
     {
       minItems: 1,
@@ -181,6 +196,7 @@ export const RestoreBodySchema = Closed({
     },
   ),
 });
+export type RestoreBody = Static<typeof RestoreBodySchema>;
 
 const Count = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });
 const UploadId = Type.String({ maxLength: 2048 });

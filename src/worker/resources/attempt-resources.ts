@@ -46,6 +46,19 @@ export interface AttemptResources {
   readonly isCheck?: true;
   /** If this is set, a container is never started. Its volumes are only prepared, and get these files. */
   readonly restoredFiles?: readonly RestoredFile[];
+  /** Only for a program that is the temporary instance of a restore. Its commands run there too. */
+  readonly sandbox?: Sandbox;
+}
+
+/** Linux namespaces in which several programs can run (task/backups/sandbox.ts). */
+export interface Sandbox {
+  /** Whether each program must also be kept from seeing the machine's processes. */
+  readonly hidesProcesses: boolean;
+  /**
+   * Returns a command that runs its further arguments in the sandbox, where they can write to the
+   * directory `scratch`. Throws if the sandbox has ended.
+   */
+  enter(scratch: string): readonly string[];
 }
 
 /** A dump that a restore puts into a new volume. */

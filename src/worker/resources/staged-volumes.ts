@@ -24,9 +24,10 @@ export class StagedVolumes {
     this.#removals = removals;
   }
 
-  /** Creates an empty directory, and returns the path for its data. */
+  /** Creates an empty directory unless the attempt has it already, and returns the path for its data. */
   create(epoch: number, name: string): string {
     const data = join(this.#getPath(epoch, name), 'data');
+    if (this.ownEpochs.has(epoch) && fs.existsSync(data)) return data;
     this.ownEpochs.add(epoch);
     fs.mkdirSync(this.#getPath(epoch, name), { mode: 0o700 });
     fs.mkdirSync(data);
@@ -56,12 +57,27 @@ export class StagedVolumes {
   /** Removes the directories of the attempts that `isOver` selects, except the directories of `kept`. */
   remove(isOver: (epoch: number) => boolean, kept: readonly VolumeRef[] = []): void {
     const keptPaths = kept.map((volume) => this.find(volume));
-    for (const { epoch, name, path } of this.#list()) {
-      if (!isOver(epoch) || keptPaths.includes(path)) continue;
-      const leftover = join(this.#path, `.tmp-${name}-r${epoch}`);
-      fs.renameSync(path, leftover);
-      this.#removals.begin(leftover);
-    }
+    for (const { epoch, name, path } of this.#list())
+      if (isOver(epoch) && !keptPaths.includes(path)) this.discard(epoch, name);
+  }
+
+  /** Begins to remove one directory. */
+  discard(epoch: number, name: string): void {
+    const leftover = join(this.#path, `.tmp-${name}-r${epoch}`);
+    fs.renameSync(this.#getPath(epoch, name), leftover);
+    this.#removals.begin(leftover);
+  }
+
+  /** Whether a directory of this attempt is still being removed. */
+  isRemoving(epoch: number): boolean {
+    return fs
+      .readdirSync(this.#path)
+      .some((name) => name.startsWith('.tmp-') && name.endsWith(`-r${epoch}`));
+  }
+
+  /** The directory that has all volumes of the worker. */
+  get volumesPath(): string {
+    return this.#path;
   }
 
   #getPath(epoch: number, name: string): string {

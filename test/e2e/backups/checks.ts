@@ -43,6 +43,14 @@ export const listParts: ListParts = () => [
     tools: ['garage', 'sqlite3'],
   },
   {
+    name: 'volumes-restore-checks',
+    what: 'Bad restores of Valkey and SQLite are refused, and a test cannot reach the live data, with programs, containers and killed workers.',
+    tier: 'rotation',
+    guards: ['src/worker/task/backups'],
+    command: runTests(['e2e/backups/restore-checks.long']),
+    tools: [...DOCKER, 'minio', 'sqlite3', 'valkey-server'],
+  },
+  {
     name: 'volumes-kills',
     what: 'The worker and the leader are killed in each phase of a backup and of a restore of a volume.',
     tier: 'rotation',

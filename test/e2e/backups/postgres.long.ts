@@ -95,6 +95,18 @@ volumes:
 const REJECTING_RESTORE = `restore: [sh, -c, "psql -U shop -c 'create table filler (md5 text check (false))' && pg_restore -U shop -d shop -a -t filler --exit-on-error"]`;
 const FIRST_ROW = 'c4ca4238a0b923820dcc509a6f75849b';
 
+/** Contents that are dumped well and do not come back: how to create and drop each, and the error of its restore. */
+const HANDMADE_ROLE = [
+  'create role clerk; grant select on orders to clerk',
+  'drop owned by clerk',
+  /role "clerk" does not exist/,
+] as const;
+const EARTH_INDEX = [
+  'create extension earthdistance cascade; create table places as select 1.0::float8 x; create index on places using gist (ll_to_earth(x, x))',
+  'drop table places',
+  /type "earth" does not exist/,
+] as const;
+
 async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   const volumes = temporary(t);
   execFileSync('chmod', ['755', volumes]);
@@ -146,6 +158,22 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     t.notMatch(JSON.stringify(shown), containing(FIRST_ROW), 'the task shows no row');
     await apply(FILES[kind]);
     await waitFor('the old database', () => query(first, 'select 1'));
+  }
+
+  const rehearse = async () => {
+    await client.volumes.backup('shop.db');
+    return cluster.cli(...restoreArgs('shop.db', '--test'));
+  };
+  t.match(await rehearse(), { code: 0 });
+  // The small image of this test has no extensions.
+  for (const [create, drop, complaint] of kind === 'program'
+    ? [HANDMADE_ROLE, EARTH_INDEX]
+    : [HANDMADE_ROLE]) {
+    t.ok(await query(first, create));
+    const { code, stderr } = await rehearse();
+    t.equal(code, 1);
+    t.match(readFileSync(/only in (\S+) on node/.exec(stderr)?.[1] ?? '', 'utf8'), complaint);
+    t.ok(await query(first, drop));
   }
 
   const acknowledged: string[] = [];

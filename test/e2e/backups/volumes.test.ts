@@ -210,7 +210,7 @@ t.test(
     const { key } = await addStore(t, cluster, 'minio');
     await notes.startWorker('w1');
     const [loading, loaded] = [notes.at('loading'), notes.at('loaded')];
-    const load = `cat; touch ${loading}; until [ -e ${loaded} ]; do sleep 0.05; done`;
+    const load = `cat > $QUORATE_VOLUME_DB/rows; touch ${loading}; until [ -e ${loaded} ]; do sleep 0.05; done`;
     const env = { ...environmentFor(cluster.local.addresses), QUORATE_DATA_DIR: notes.at('app') };
     await client.apply({
       name: 'notes',

@@ -11,6 +11,9 @@ interface Situation {
   readonly planned?: { readonly hasOtherCopy?: boolean; readonly isDump?: boolean };
   readonly isDrill?: boolean;
   readonly lostNodes?: readonly string[];
+  /** The volume whose check fails, and the names from --skip-check. */
+  readonly expired?: string;
+  readonly uncheckedVolumes?: readonly string[];
   readonly fullNodes?: readonly string[];
   /** The backups of volumes in the store. The cluster's own backup was made at 100. */
   readonly stored?: readonly (readonly [name: string, createdAt: number, clusterId: string])[];
@@ -26,7 +29,10 @@ async function restore(situation: Situation) {
     state: nodeId === 'a1' ? 'missing' : 'unavailable',
     backup: { last: {} },
   });
-  type Input = Record<'params' | 'query' | 'body', { id: string; nodeId: string }>;
+  type Input = Record<
+    'params' | 'query' | 'body',
+    { id: string; nodeId: string; volumes: { skipCheck?: true }[] }
+  >;
   const routes: Record<string, (input: Input) => object> = {
     listVolumes: () => ({ volumes: nodes.map(toVolume) }),
     planVolumeRestore({ params: { id: name }, query: { nodeId } }) {
@@ -39,7 +45,8 @@ async function restore(situation: Situation) {
     },
     restoreVolume({ params, body }) {
       begun.push(`${params.id} on ${body.nodeId}`);
-      return { taskId: 'restore' };
+      const isRefused = params.id === situation.expired && !body.volumes[0]?.skipCheck;
+      return { taskId: isRefused ? 'failed' : 'succeeded' };
     },
     listBackups: () => ({
       backups: (situation.stored ?? []).map(([name, createdAt, clusterId]) => ({
@@ -51,7 +58,7 @@ async function restore(situation: Situation) {
       if (id !== 'w2') throw new QuorateError('nodeNotFound', `there is no node ${id}`);
       return {};
     },
-    getTask: () => ({ state: 'succeeded' }),
+    getTask: ({ params }) => ({ state: params.id, result: { error: 'the reason\nthe advice' } }),
   };
   const call = async (route: string, input: Input) => routes[route]?.(input);
   const reinstalled = ['a1', 'b1', 'b2'];
@@ -64,7 +71,8 @@ async function restore(situation: Situation) {
     createdAt: 100,
   } as unknown as RestoreRecord;
   const machines = reinstalled.map((name) => ({ name, role: 'agent' }) as Machine);
-  const options = { machines, lostNodes, keys: [], keyFiles: ['key'] };
+  const { uncheckedVolumes = [] } = situation;
+  const options = { machines, uncheckedVolumes, lostNodes, keys: [], keyFiles: ['key'] };
   const volumes = new LostVolumes({ call } as never, record, options);
   return {
     errors: await volumes.restore(),
@@ -137,4 +145,13 @@ t.test("a volume that is newer than the cluster's backup is named", async (t) =>
   });
   t.equal(unknown.length, 1);
   t.match(unknown[0], /volume new, .* quorate volumes restore new --node NODE/);
+});
+
+t.test('a failed check holds up no other volume, and --skip-check names one volume', async (t) => {
+  const situation = { nodes: ['a2', 'a3'], expired: 'of-a2' };
+  t.match(await restore({ ...situation, uncheckedVolumes: ['of-a3'] }), {
+    errors: [{ message: /of-a2 was not restored: the reason.*\nthe advice$/ }],
+    begun: ['of-a2 on b1', 'of-a3 on b2'],
+  });
+  t.match(await restore({ ...situation, uncheckedVolumes: ['of-a2'] }), { errors: [] });
 });

@@ -252,3 +252,112 @@ t.test('a database whose file does not declare its secret is told about that lin
   const c = await open({ db: DUMP }, { db: { ...DB, env: { PASSWORD: { secret: 'PASSWORD' } } } });
   t.match((await c.get('shop.db')).blocked, /list it under secrets: in the file/);
 });
+
+/** Submits the restore of the newest backup, and returns a function that takes the task's steps. */
+async function beginRestore(c: ServiceCluster, query: { test?: 'true' }, fields = {}) {
+  const volumes = (await plan(c, query)).volumes.map(({ name, replaces, backup }) => ({
+    name,
+    replacedId: replaces?.id,
+    backupId: backup?.id,
+    fileKey: '0'.repeat(32),
+    ...fields,
+  }));
+  const { taskId } = await c.call('restoreVolume', {
+    ...named('shop.db'),
+    body: { nodeId: 'w1', volumes, test: 'test' in query },
+  });
+  await c.elapse(1000);
+  const { epoch } = must(c.state.tasks.get(taskId as never), 'the restore has a task').status;
+  const step = (type: string) =>
+    c.call('takeVolumeStep', { ...named('w1'), body: { task: taskId, epoch, step: { type } } });
+  return { taskId, step };
+}
+
+const OLD_WORKER = { capabilities: { programs: true, handlers: [], features: ['volumeBackups'] } };
+
+t.test('a test of a restore can stop nothing, and backups continue beside it', async (t) => {
+  const c = await open({ db: DUMP });
+  await backUp(c);
+  const backup = await c.call('backUpVolume', named('shop.db'));
+  const { taskId, step } = await beginRestore(c, { test: 'true' });
+
+  t.match(await step('beginRestore'), { isTest: true });
+  for (const type of ['stopUsers', 'finishRestore', 'beginBackup'])
+    await t.rejects(step(type), { message: /is only a test/ });
+  t.match(findTask(c), { id: backup.taskId, status: { cancelRequested: false } });
+  await backUp(c);
+  await t.rejects(beginRestore(c, { test: 'true' }), { message: /another test/ });
+
+  await c.crash(taskId, 0);
+  const second = await beginRestore(c, { test: 'true' });
+  t.equal((await beginRestore(c, { test: 'true' })).taskId, second.taskId, 'a repeated request');
+  await beginRestore(c, {});
+  t.match(
+    await c.call('getTask', named(second.taskId)),
+    { state: 'cancelled' },
+    'a real restore ends the test',
+  );
+});
+
+t.test('a test needs and reserves memory beside the live service', async (t) => {
+  const c = await open({ db: DUMP });
+  const setMemory = (memoryMiB: number) =>
+    c.join('w1', 'a', 10, { capacity: { cpuMillis: 0, memoryMiB, slots: 10 } });
+  await backUp(c);
+  await setMemory(1000);
+  await apply(c, { db: DUMP }, { db: { ...DB, resources: { memory: '600MiB' } } });
+  await c.settle('shop.db');
+  await t.rejects(plan(c, { test: 'true' }), { message: /needs 600 MiB of memory beside/ });
+
+  await setMemory(1200);
+  const { taskId } = await beginRestore(c, { test: 'true' });
+  t.match(await c.call('getTask', named(taskId)), { state: 'running' });
+  t.equal([...c.state.nodes.values()][0]?.used.memoryMiB, 1200);
+});
+
+t.test('a worker of 0.8.0 gets no test, file or reference to a volume', async (t) => {
+  const c = await open({ db: DUMP });
+  await backUp(c);
+  const { step } = await beginRestore(c, { test: 'true' });
+  await c.join('w1', 'a', 10, OLD_WORKER);
+  await t.rejects(step('beginRestore'), { message: /need a worker of 0\.9\.0/ });
+  await t.rejects(plan(c, { test: 'true' }), { message: /cannot test a restore/ });
+  t.match((await plan(c)).warnings, [/cannot check the restored data/]);
+
+  const web = { command: ['serve', `\${volumes.db}`], volumes: [{ name: 'db', readOnly: true }] };
+  await apply(c, { db: { ...DUMP, restore: { file: 'dump.rdb' } } }, { db: DB, web });
+  await c.elapse(2000);
+  t.match(await c.get('shop.web'), { blocked: /references to the directories of volumes/ });
+  await c.call('removeService', named('shop.web'));
+  await t.rejects(plan(c), { message: /cannot restore a dump as a file/ });
+});
+
+t.test(
+  'a wrong file or reference is refused, and only the check works before version 6',
+  async (t) => {
+    const c = await open({ db: DUMP });
+    await backUp(c);
+    for (const file of ['', '/etc/passwd', '../id', 'a/../../id', 'a/', `\${volumes.db}/a`])
+      await t.rejects(apply(c, { db: { ...DUMP, restore: { file } } }), {
+        message: /within the volume/,
+      });
+    await t.rejects(apply(c, { db: { ...DUMP, restore: [`\${volumes.bd}`] } }), {
+      message: /has only volumes\.db/,
+    });
+
+    await c.setVersion(VERSION_5);
+    const tooEarly = { code: 'upgradeUnfinished' };
+    await t.rejects(apply(c, { db: { ...DUMP, restore: { file: 'a' } } }), tooEarly);
+    await t.rejects(
+      apply(c, { db: DUMP }, { db: { ...DB, env: { DIR: `\${volumes.db}` } } }),
+      tooEarly,
+    );
+    await t.rejects(plan(c, { test: 'true' }), tooEarly);
+
+    const checked = await beginRestore(c, {});
+    t.match(JSON.stringify(await checked.step('beginRestore')), /"check":/);
+    await c.crash(checked.taskId, 0);
+    const skipped = await beginRestore(c, {}, { skipCheck: true });
+    t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
+  },
+);

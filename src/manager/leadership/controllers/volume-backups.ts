@@ -85,7 +85,10 @@ function isStarting(state: ClusterState, service: Service): boolean {
 
 function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Iterable<Command> {
   const records = [...volumes.backups.values()];
-  for (const taskId of new Set(records.flatMap((each) => (each.restore && each.taskId) ?? []))) {
+  const restores = records.flatMap((each) => (each.restore && each.taskId) ?? []);
+  const tests = records.flatMap((each) => each.test?.taskId ?? []);
+
+  for (const taskId of new Set([...restores, ...tests])) {
     const task = tasks.get(taskId);
     if (task?.status.state !== 'pending') continue;
     if (

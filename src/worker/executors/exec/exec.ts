@@ -11,6 +11,7 @@ import {
   type AttemptResources,
   FILES_VARIABLE,
   NO_ATTEMPT_RESOURCES,
+  type Sandbox,
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import { oomScoreAdjFor, type ResourceSample } from '../../resources/cgroups.js';
@@ -51,7 +52,7 @@ import type {
   ProgramExit,
   StartFailure,
 } from './launcher.js';
-import { LauncherPool } from './launchers.js';
+import { LauncherPool, type Launchers } from './launchers.js';
 import type { AttemptCgroup, CgroupLimits } from './limits.js';
 import { findPrograms } from './preflight.js';
 import { ScratchDirectories } from './scratch.js';
@@ -130,7 +131,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       const cannotStart = (reason: string): RunningAttempt =>
         finishedAttempt(failure(`cannot start ${run.argv[0]}: ${reason}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
-      const { lease } = allocated;
+      const { lease, sandbox } = allocated;
       const watchdog = lease === undefined ? null : new Watchdog(assignment, lease, options.clock);
       const variables = {
         ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated, base, config)),
@@ -148,10 +149,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         )
       )
         return cannotStart('its arguments, environment and directory must not contain NUL');
-      // A program run as another user does not start in the worker's directory, so make `cwd`
-      // absolute.
-      const cwd =
-        user !== null && run.cwd && !isAbsolute(run.cwd) ? `${process.cwd()}/${run.cwd}` : run.cwd;
+      const cwd = chooseDirectory(run.cwd, user, sandbox);
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
       let group: AttemptCgroup | null;
       let scratch: string;
@@ -221,7 +219,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         prepared,
         clock: options.clock,
         logger: options.logger,
-        launchers,
+        launchers: sandbox === undefined ? launchers : launchers.within(sandbox, scratch),
         onFinished: () => {
           running.delete(attempt);
           watch.delete(scratch, scratches.remove(scratch));
@@ -239,6 +237,17 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       launchers.close();
     },
   };
+}
+
+/** A program of another user, or in a sandbox, does not start in the worker's directory, so it needs an absolute path. */
+function chooseDirectory(
+  cwd: string | null,
+  user: ExecUser | null,
+  sandbox: Sandbox | undefined,
+): string | null {
+  if (user === null && sandbox === undefined) return cwd;
+  if (!cwd) return user === null ? process.cwd() : null;
+  return isAbsolute(cwd) ? cwd : `${process.cwd()}/${cwd}`;
 }
 
 const prepareResults: typeof writeResults = async (assignment, hooks, descriptor) => {
@@ -283,7 +292,7 @@ interface AttemptContext {
   readonly prepared: Promise<void> | undefined;
   readonly clock: Clock;
   readonly logger: Logger;
-  readonly launchers: LauncherPool;
+  readonly launchers: Launchers;
   readonly onFinished: () => void;
 }
 

@@ -1,6 +1,7 @@
 import { isLinux } from '../../../../system/platform.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
+import type { Sandbox } from '../../resources/attempt-resources.js';
 import type { Isolation, ProcessLauncher } from './launcher.js';
 import { ProcessGroup } from './process-group.js';
 import { ProcessReaper } from './reaper.js';
@@ -25,6 +26,8 @@ export interface LauncherPoolOptions {
   readonly clock: Clock;
   readonly logger: Logger;
 }
+
+export type Launchers = Pick<LauncherPool, 'acquire' | 'createSupervisor' | 'release'>;
 
 /** Finds the best isolation that works on this machine, and keeps launchers ready for programs. */
 export class LauncherPool {
@@ -51,6 +54,16 @@ export class LauncherPool {
     const { clock, maxOpenFiles } = this.#options;
     const namespace = (await this.isolation) === 'namespace';
     return Supervisor.start({ namespace, maxOpenFiles, clock });
+  }
+
+  /** The launchers for one program in a sandbox. They are never reused for other programs. */
+  within(sandbox: Sandbox, scratch: string): Launchers {
+    const { clock, maxOpenFiles } = this.#options;
+    const start = async (): Promise<Supervisor> => {
+      const namespace = sandbox.hidesProcesses || (await this.isolation) === 'namespace';
+      return Supervisor.start({ namespace, maxOpenFiles, clock, prefix: sandbox.enter(scratch) });
+    };
+    return { acquire: start, createSupervisor: start, release: (launcher) => launcher.close() };
   }
 
   /** The launcher must be idle: after `onEmpty`, or never used. */

@@ -60,6 +60,8 @@ export interface SupervisorOptions {
   readonly namespace: boolean;
   /** The soft limit on open files for programs, or null for that of this process. */
   readonly maxOpenFiles: number | null;
+  /** A command that runs the supervisor in a sandbox. */
+  readonly prefix?: readonly string[];
   readonly clock: Clock;
 }
 
@@ -303,13 +305,14 @@ export class Supervisor implements ProcessLauncher {
   }
 }
 
-function buildCommand({ namespace, maxOpenFiles }: SupervisorOptions): string[] {
+function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
   const prctl = linux ? SYSCALLS[process.arch]?.[0] : 0;
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
   const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
   const command = [
+    ...prefix,
     ...wrapper,
     'perl',
     '-e',

@@ -2,11 +2,12 @@ import { pause } from '../../../client/retry.js';
 import { API_ERRORS, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeStep } from '../../../protocol/schemas/volume-backups.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { StepResults } from '../../../protocol/volume-steps.js';
+import type { RestoredVolume, StepResults } from '../../../protocol/volume-steps.js';
 import { CALL_TIMEOUT_MS } from '../../connection/port.js';
 import type { Executor, ExecutorHooks } from '../../executors/executor.js';
 import type { AttemptOutput } from '../../executors/output.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
+import type { StagedVolumes } from '../../resources/staged-volumes.js';
 import type { InstanceHost } from '../../services/instance.js';
 import type { Volumes } from '../../volumes/volumes.js';
 import type { ResultSource } from '../results.js';
@@ -33,6 +34,25 @@ export interface VolumeTaskContext extends VolumeTaskHost {
   readonly privateOutput: AttemptOutput;
   /** Aborts when the attempt must stop. */
   readonly signal: AbortSignal;
+}
+
+export interface RestoreContext extends VolumeTaskContext {
+  /** Whether the restore is only a test, during which the old volumes keep serving. */
+  readonly isTest: boolean;
+  readonly staging: StagedVolumes;
+  readonly restored: readonly RestoredVolume[];
+  /** The new directory of each volume, by the volume's name. */
+  readonly paths: ReadonlyMap<string, string>;
+}
+
+/** An error whose `advice` becomes the last line of the task's error. */
+export class AdvisedError extends Error {
+  readonly advice: string;
+
+  constructor(message: string, advice: string) {
+    super(message);
+    this.advice = advice;
+  }
 }
 
 /** Says what the attempt does now, in its progress and in its log. */

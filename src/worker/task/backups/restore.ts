@@ -2,6 +2,7 @@
 
 import { execFile } from 'node:child_process';
 import { statSync } from 'node:fs';
+import { statfs } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { createGunzip } from 'node:zlib';
 import { AgeError, decryptWithFileKey } from '../../../backups/age.js';
@@ -9,91 +10,152 @@ import { checkDigest } from '../../../backups/download.js';
 import { backupDamaged } from '../../../backups/errors.js';
 import { pause } from '../../../client/retry.js';
 import { must } from '../../../model/invariant.js';
+import type { VolumeRef } from '../../../model/volume.js';
 import type { Loader, RestoredVolume } from '../../../protocol/volume-steps.js';
 import { markOwned } from '../../resources/volume-store.js';
 import { extractArchive } from './archive.js';
-import { loadDump } from './commands.js';
-import { announce, takeStep, type VolumeTaskContext } from './context.js';
-import { putFiles } from './restored-files.js';
-import { withTemporaryInstance } from './temporary-instance.js';
+import { announce, type RestoreContext, takeStep, type VolumeTaskContext } from './context.js';
+import { refuseOldPaths } from './isolation.js';
+import { loadAndCheck, type StoredDump } from './load.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
 
 const POLL_MS = 200;
 /** After this, a restored directory that has not taken its volume's name counts as a failure. */
 const INSTALL_MS = 120_000;
 
-export async function restore(context: VolumeTaskContext): Promise<void> {
-  const { volumes: own, leader, signal } = context;
-  const { isDone, volumes } = await takeStep(context, { type: 'beginRestore' });
+/** How long a test waits for its directories to be removed. The removal continues after that. */
+const REMOVAL_MS = 60_000;
+/** A test ends if less than this, and also less than `MIN_FREE_SHARE` of the disk, is free. */
+const MIN_FREE_BYTES = 1 << 30;
+const MIN_FREE_SHARE = 0.05;
+
+export async function restore(task: VolumeTaskContext): Promise<void> {
+  const {
+    isDone,
+    isTest = false,
+    volumes,
+    loaders = [],
+  } = await takeStep(task, { type: 'beginRestore' });
+  const { staging } = await task.volumes.openDirectory();
+  const context = { ...task, isTest, staging, restored: volumes, paths: new Map() };
+  const names = volumes.map(({ name }) => name).join(' and ');
+  for (const loader of loaders) refuseOldPaths(context, loader);
+
+  if (isTest) {
+    await rehearse(context, loaders);
+    announce(context, `the test of ${names} has passed`);
+    return;
+  }
+
   if (!isDone) {
-    await fill(context, volumes);
+    await fill(context);
     // From here on, only the leader knows whether the new directories are still needed.
     await takeStep(context, { type: 'finishRestore' });
   }
-  for (
-    const untilMs = leader.clock.nowMs() + INSTALL_MS;
-    !volumes.every((each) => own.has(each));
-  ) {
-    signal.throwIfAborted();
-    if (leader.clock.nowMs() > untilMs)
-      throw new Error(
-        "the volumes were replaced, but the restored data is not in its place: see the worker's log",
-      );
-    await pause(leader.clock, POLL_MS, signal);
-  }
-  announce(context, `restored ${volumes.map(({ name }) => name).join(' and ')}`);
+
+  const isInstalled = () => volumes.every((each) => task.volumes.has(each));
+  if (!(await waitUntil(context, isInstalled, INSTALL_MS)))
+    throw new Error(
+      "the volumes were replaced, but the restored data is not in its place: see the worker's log",
+    );
+  announce(context, `restored ${names}`);
 }
 
 /** Fills a new directory for each volume. If that fails, the new directories are removed. */
-async function fill(context: VolumeTaskContext, volumes: readonly RestoredVolume[]): Promise<void> {
-  const { epoch } = context.assignment;
-  const { staging } = await context.volumes.openDirectory();
-  const paths = new Map<string, string>();
-  const sizes = new Map<string, number>();
+async function fill(initial: RestoreContext): Promise<void> {
+  const { staging, restored } = initial;
+  const { epoch } = initial.assignment;
   try {
-    for (const volume of volumes) {
-      const path = staging.create(epoch, volume.name);
-      paths.set(volume.name, path);
-      await check(context, volume, path, sizes);
+    const context = withDirectories(initial, restored);
+    const dumps = await readBackups(context);
+
+    for (const loader of await stopUsers(context)) {
+      // The service may have been updated during the download.
+      refuseOldPaths(context, loader);
+      await loadAndCheck(context, loader, dumps);
     }
-    for (const { dumps, ...loader } of await stopUsers(context)) {
-      const files = volumes.flatMap((volume) => {
-        const { command } = dumps.find(({ name }) => name === volume.name) ?? {};
-        if (command === undefined || !('file' in command)) return [];
-        const directory = must(paths.get(volume.name), 'a restored volume has a directory');
-        return {
-          directory,
-          path: command.file,
-          bytes: sizes.get(volume.name) ?? 0,
-          read: () => read(context, volume),
-        };
-      });
-      await putFiles(context, loader.assignment, paths, files);
-      if (files.length === dumps.length) continue;
-      announce(
-        context,
-        `starting a temporary instance of service ${loader.assignment.instance?.service}`,
-      );
-      await withTemporaryInstance(context, loader, paths, async (instance) => {
-        for (const { name, command } of dumps) {
-          if ('file' in command) continue;
-          announce(context, `loading the dump of ${name}`);
-          const volume = must(
-            volumes.find((each) => each.name === name),
-            'a dump belongs to a restored volume',
-          );
-          await loadDump(context, instance, command, read(context, volume));
-        }
-      });
-    }
+
     announce(context, 'writing the new data to the disk');
-    for (const { name, id } of volumes)
+    for (const { name, id } of restored)
       await staging.complete(epoch, { name, id }, context.volumes.originId);
     context.signal.throwIfAborted();
   } catch (error) {
     staging.remove((each) => each === epoch);
     throw error;
   }
+}
+
+/** Does what `fill` does, but stops nothing, and always removes the new directories. */
+async function rehearse(initial: RestoreContext, loaders: readonly Loader[]): Promise<void> {
+  const { staging, restored } = initial;
+  const { epoch } = initial.assignment;
+  const ending = new AbortController();
+  const signal = AbortSignal.any([initial.signal, ending.signal]);
+  watchFreeSpace({ ...initial, signal }).catch((error) => ending.abort(error));
+
+  try {
+    // A live volume that a service only reads may have a socket file, so it is replaced by an empty directory.
+    const mounted = loaders.flatMap(({ assignment }) => assignment.volumes ?? []);
+    const context = withDirectories({ ...initial, signal }, [...restored, ...mounted]);
+    const dumps = await readBackups(context);
+    for (const loader of loaders) await loadAndCheck(context, loader, dumps);
+  } catch (error) {
+    throw ending.signal.reason ?? error;
+  } finally {
+    ending.abort();
+    staging.remove((each) => each === epoch);
+    await waitUntil(initial, () => !staging.isRemoving(epoch), REMOVAL_MS);
+  }
+}
+
+/** Rejects before a test has filled the disk, which the live volumes need too. */
+async function watchFreeSpace({ staging, leader, signal }: RestoreContext): Promise<void> {
+  for (; !signal.aborted; await pause(leader.clock, POLL_MS, signal)) {
+    const { bavail, blocks, bsize } = await statfs(staging.volumesPath);
+    if (bavail * bsize < MIN_FREE_BYTES && bavail < blocks * MIN_FREE_SHARE)
+      throw new Error(
+        `the test was ended, because the disk of node ${leader.nodeId} is nearly full. Free some space, or choose another node with --node`,
+      );
+  }
+}
+
+/** Resolves with whether the condition has come true in time. */
+async function waitUntil(
+  { leader: { clock }, signal }: VolumeTaskContext,
+  condition: () => boolean,
+  limitMs: number,
+): Promise<boolean> {
+  const untilMs = clock.nowMs() + limitMs;
+  while (!condition()) {
+    signal.throwIfAborted();
+    if (clock.nowMs() > untilMs) return false;
+    await pause(clock, POLL_MS, signal);
+  }
+  return true;
+}
+
+function withDirectories(context: RestoreContext, volumes: readonly VolumeRef[]): RestoreContext {
+  const { staging, assignment } = context;
+  const paths = new Map(volumes.map(({ name }) => [name, staging.create(assignment.epoch, name)]));
+  return { ...context, paths };
+}
+
+/** Reads each backup to its end. An archive is unpacked at once, and the dumps are returned by volume. */
+async function readBackups(context: RestoreContext): Promise<Map<string, StoredDump>> {
+  const dumps = new Map<string, StoredDump>();
+  for (const volume of context.restored) {
+    const { name, source } = volume;
+    if (source === null) continue;
+
+    announce(context, `checking the backup ${source.backup.id} of ${name}`);
+    if (source.content === 'tar.gz') await unpack(context, volume);
+    else {
+      let bytes = 0;
+      for await (const chunk of read(context, volume)) bytes += chunk.byteLength;
+      dumps.set(name, { bytes, read: () => read(context, volume) });
+    }
+  }
+  return dumps;
 }
 
 /** Yields the archive or the dump, and throws at the end if the backup is damaged. */
@@ -115,26 +177,16 @@ async function* read(
   }
 }
 
-/** Reads the whole backup. An archive is unpacked at once, and a dump is read again when it is loaded. */
-async function check(
-  context: VolumeTaskContext,
-  volume: RestoredVolume,
-  path: string,
-  sizes: Map<string, number>,
-): Promise<void> {
-  const { name, source, isForPrograms } = volume;
-  if (source === null) return;
-  announce(context, `checking the backup ${source.backup.id} of ${name}`);
-  if (source.content === 'dump.gz') {
-    for await (const chunk of read(context, volume))
-      sizes.set(name, (sizes.get(name) ?? 0) + chunk.byteLength);
-    return;
-  }
+async function unpack(context: RestoreContext, volume: RestoredVolume): Promise<void> {
+  const { name, isForPrograms } = volume;
+  const path = must(context.paths.get(name), 'a restored volume has a directory');
   await extractArchive(context, path, read(context, volume));
+
   const { uid, gid } = statSync(path);
   // A volume that has never had a writer belongs to the worker, and its first writer will get it.
   if (uid === process.getuid?.()) return;
   markOwned(path);
+
   const user = context.volumes.execUser;
   if (!isForPrograms || user === null || (user.uid === uid && user.gid === gid)) return;
   const args = ['-hR', `--from=${uid}`, `${user.uid}:${user.gid}`, path];

@@ -3,18 +3,17 @@ import { chown, mkdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { RestoredFile } from '../../resources/attempt-resources.js';
-import type { VolumeTaskContext } from './context.js';
+import type { RestoreContext } from './context.js';
 import { prepareTemporaryRun } from './temporary-instance.js';
 
-/** `assignment` is that of the service's temporary instance, and `paths` are the new directories by volume. */
+/** `assignment` is that of the service's temporary instance. */
 export async function putFiles(
-  context: VolumeTaskContext,
+  context: RestoreContext,
   assignment: Assignment,
-  paths: ReadonlyMap<string, string>,
   files: readonly RestoredFile[],
 ): Promise<void> {
   if (files.length === 0) return;
-  if (assignment.run.type === 'container') return putByEngine(context, assignment, paths, files);
+  if (assignment.run.type === 'container') return putByEngine(context, assignment, files);
 
   const user = context.volumes.execUser;
   for (const { directory, path, read } of files) {
@@ -26,18 +25,17 @@ export async function putFiles(
 }
 
 async function putByEngine(
-  context: VolumeTaskContext,
+  context: RestoreContext,
   usual: Assignment,
-  paths: ReadonlyMap<string, string>,
   restoredFiles: readonly RestoredFile[],
 ): Promise<void> {
   const { signal } = context;
-  signal.throwIfAborted();
-  const { assignment, executor, hooks, resources, mask } = prepareTemporaryRun(
+  const { assignment, executor, hooks, resources, mask } = await prepareTemporaryRun(
     context,
     usual,
-    paths,
+    true,
   );
+  signal.throwIfAborted();
   const run = executor.start(assignment, hooks, { ...resources, restoredFiles });
 
   const stop = (): void => run.stop('cancelled', 0);

@@ -7,7 +7,7 @@ import {
   stoppedOutcome,
 } from '../../executors/executor.js';
 import { AttemptOutput } from '../../executors/output.js';
-import type { VolumeTaskContext, VolumeTaskHost } from './context.js';
+import { AdvisedError, type VolumeTaskContext, type VolumeTaskHost } from './context.js';
 import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
 
 /** Runs an attempt that backs up or restores volumes. No program of the user's runs outside an instance. */
@@ -39,8 +39,8 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
           // A restore has already repeated its requests, and another attempt would keep a service down.
           return createOutcome('failed', {
             ...output,
-            error: `${(error as Error).message}${notice === null ? '' : `; ${notice}`}`,
             nonRetryable: isRestore || error instanceof IdleDumpError,
+            error: describeFailure(error as Error, notice),
           });
         } finally {
           stopping.abort();
@@ -55,6 +55,12 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
       };
     },
   };
+}
+
+function describeFailure(error: Error, notice: string | null): string {
+  const reason = error.message.replaceAll('\n', ' ');
+  const text = notice === null ? reason : `${reason}; ${notice}`;
+  return error instanceof AdvisedError ? `${text}\n${error.advice}` : text;
 }
 
 /** Says in the task's log where the output is, and returns that text, or null if there is no output. */

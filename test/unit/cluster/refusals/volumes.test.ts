@@ -246,6 +246,16 @@ t.test('a restore does not finish while a task still runs on the old volume', as
   c.end('a', 'succeeded').accepts(done);
 });
 
+t.test('a test never leaves the phase checking, and ends with its volume', async (t) => {
+  const test = { ...restore('n', '1'), test: { memoryMiB: 0 } };
+  const c = new Story().accepts(KEEPER, DECLARE_BACKUPS).accepts(test);
+  const attempt = { id: 'v', epoch: c.run(`v:test:${c.state.queuedSeq}`).state.epoch };
+  c.refuses(test, conflict(/another test/));
+  c.refuses({ type: 'advanceRestore', ...attempt, phase: 'loading' }, conflict(/is over/));
+  c.accepts(DELETE);
+  t.match([...c.state.tasks.values()], [{ status: { cancelRequested: true } }]);
+});
+
 t.test('a volume that the cluster does not have can be restored', async () => {
   new Story().accepts(restore('n', null));
 });

@@ -27,10 +27,11 @@ import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
 import { hasRule } from '../../../../model/versions.js';
-import type { LastBackup } from '../../../../model/volume-backup.js';
 import {
   type BackupPolicy,
   DEFAULT_DUMP_IDLE_TIMEOUT_MS,
+  type LastBackup,
+  type RestorePart,
   toRestoredId,
   type VolumeBackups,
 } from '../../../../model/volume-backup.js';
@@ -58,7 +59,7 @@ export function volumeTaskHandlers(options: HandlersOptions) {
       await replica.read('worker');
       const task = requireAttempt(replica, params.id, body, caller);
       const record = replica.state.volumes.backups.get(queueOf(task));
-      if (record?.taskId !== task.id)
+      if (record === undefined || ![record.taskId, record.test?.taskId].includes(task.id))
         throw conflict(`task ${task.id} no longer backs up or restores a volume`);
       return new Steps(options, task, record).take(body.step);
     },
@@ -82,6 +83,13 @@ class Steps {
   }
 
   async take(step: VolumeStep): Promise<object> {
+    if (this.#test !== null) {
+      // A worker of 0.8.0 would take a test for a real restore.
+      this.#requireFeature('checkedRestores');
+      if (step.type !== 'beginRestore' && step.type !== 'signDownload')
+        throw conflict(`task ${this.#task.id} is only a test, and may change nothing`);
+    }
+
     switch (step.type) {
       case 'beginBackup':
         return this.#beginBackup();
@@ -257,8 +265,21 @@ class Steps {
     return {};
   }
 
-  #listRestores() {
-    const records = listTaskRecords(this.#options.replica.state, this.#task.id);
+  /** Null unless the task is the test of a restore. */
+  get #test(): NonNullable<VolumeBackups['test']> | null {
+    const { test } = this.#record;
+    return test?.taskId === this.#task.id ? test : null;
+  }
+
+  #listRestores(): (RestorePart & Pick<VolumeBackups, 'policy'>)[] {
+    const { state } = this.#options.replica;
+    if (this.#test !== null)
+      return this.#test.parts.map((part) => ({
+        ...part,
+        policy: state.volumes.backups.get(part.name)?.policy ?? null,
+      }));
+
+    const records = listTaskRecords(state, this.#task.id);
     return records.map(({ restore, policy }) => {
       if (restore === null) throw conflict(`task ${this.#task.id} is not a restore`);
       return { ...restore, policy };
@@ -267,7 +288,8 @@ class Steps {
 
   #beginRestore(): StepResults['beginRestore'] {
     const { state } = this.#options.replica;
-    const isDone = this.#record.restore?.phase === 'done';
+    const isTest = this.#test !== null;
+    const isDone = !isTest && this.#record.restore?.phase === 'done';
     const volumes = this.#listRestores().map(({ name, source }) => ({
       name,
       id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#task),
@@ -281,7 +303,7 @@ class Steps {
           getVersion(each).template.task.run.type === 'exec' && listWrittenBy(each).includes(name),
       ),
     }));
-    return { isDone, volumes };
+    return { isDone, isTest, volumes, loaders: isDone ? [] : this.#listLoaders() };
   }
 
   async #signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
@@ -303,7 +325,7 @@ class Steps {
   #listLoaders(): Loader[] {
     const { replica } = this.#options;
     const loaders = new Map<string, Loader>();
-    for (const { name, source, policy } of this.#listRestores()) {
+    for (const { name, source, policy, check: mode } of this.#listRestores()) {
       if (source?.content !== 'dump.gz') continue;
       const { commands } = policy || {};
       const service = commands && replica.state.services.byId.get(commands.service);
@@ -311,15 +333,22 @@ class Steps {
         throw conflict(
           `the service or the restore command of volume ${name} was removed during the restore`,
         );
-      const { restore, ready } = commands;
+
+      const { dump, restore, ready } = commands;
       if ('file' in restore) this.#requireFeature('checkedRestores');
       else if (listVolumeReferences([...restore, ...(ready ?? [])]).length > 0)
         this.#requireFeature('volumeReferences');
+
+      const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
+      const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'warn' };
       const other = loaders.get(service.id);
       loaders.set(service.id, {
         assignment: toTemporaryInstance(replica, this.#task, service),
         ready: other?.ready ?? commands.ready,
-        dumps: [...(other?.dumps ?? []), { name, command: commands.restore }],
+        dumps: [
+          ...(other?.dumps ?? []),
+          { name, command: restore, ...(mode !== 'skip' && { check }) },
+        ],
       });
     }
     return [...loaders.values()];

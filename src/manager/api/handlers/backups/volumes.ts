@@ -7,6 +7,7 @@ import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import {
   listRestoredTogether,
   listServicesOn,
+  listTaskRecords,
 } from '../../../../cluster/queries/volume-backups.js';
 import {
   describeForeign,
@@ -16,7 +17,7 @@ import {
 } from '../../../../cluster/queries/volumes.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
+import { type NodeId, type TaskId, nodeId as toNodeId } from '../../../../model/ids.js';
 import { NO_VOLUMES } from '../../../../model/model.js';
 import { inScope } from '../../../../model/scope.js';
 import {
@@ -27,7 +28,9 @@ import {
 } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
+import type { RestorePart } from '../../../../model/volume-backup.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { RestoreBody } from '../../../../protocol/schemas/volume-backups.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import { requireStore } from '../../../backup/cluster-store.js';
 import { toggleSeal } from '../../../backup/file-keys.js';
@@ -38,8 +41,10 @@ import { formatTooEarly, volumeNotFound } from '../errors.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { requireLeadership, requireNode } from '../reads.js';
+import { requireRule } from '../rules.js';
 import { originIsProtected, withStore } from './backups.js';
 import { cannotRestore, choosePart, listOwnBackups } from './restore-sources.js';
+import { planTemporaryInstances } from './temporary-instances.js';
 
 const BYTES_PER_PART = 1024;
 
@@ -90,14 +95,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
       await begin(id, caller);
       const chosen = new Map(query.backup === undefined ? [] : [[id, query.backup]]);
       return withStoreIfSet(async (store) => {
-        const { parts, ...plan } = await planRestore(
-          replica,
-          store,
-          id,
-          query.nodeId,
-          chosen,
-          caller,
-        );
+        const request = { name: id, nodeId: query.nodeId, chosen, isTest: query.test === 'true' };
+        const { parts, memoryMiB: _, ...plan } = await planRestore(replica, store, request, caller);
         const volumes = parts.map(async ({ name, replaces, source }) => ({
           name,
           replaces,
@@ -114,60 +113,89 @@ export function volumeBackupHandlers(options: HandlersOptions) {
 
     restoreVolume: async ({ params: { id }, body }, { caller = null }) => {
       await begin(id, caller);
-      const getRecord = (name: string) => replica.state.volumes.backups.get(name);
-      const isRepeated = body.volumes.every(({ name, replacedId, backupId }) => {
-        const { restore, taskId } = getRecord(name) ?? {};
-        if (restore?.nodeId !== body.nodeId || taskId !== getRecord(id)?.taskId) return false;
-        return (
-          restore.replacedId === replacedId && (restore.source?.backup.id ?? null) === backupId
-        );
-      });
-      if (!isRepeated) {
-        const chosen = new Map(
-          body.volumes.flatMap(({ name, backupId }) =>
-            backupId === null ? [] : [[name, backupId] as const],
-          ),
-        );
-        const plan = await withStoreIfSet((store) =>
-          planRestore(replica, store, id, body.nodeId, chosen, caller),
-        );
-        const parts = plan.parts.map(({ name, source }) => {
-          const agreed = body.volumes.find((each) => each.name === name);
-          if (
-            agreed?.backupId !== (source?.backup.id ?? null) ||
-            plan.parts.length !== body.volumes.length
-          )
-            throw cannotRestore(
-              'the volumes or their backups have changed since the restore was planned, so begin again',
-            );
-          const { replacedId, fileKey } = agreed;
-          if (source === null) return { name, replacedId, source };
-          if (fileKey === null)
-            throw fieldError(['volumes'], `the backup of ${name} needs its fileKey`);
-          const { backup, content } = source;
-          return {
-            name,
-            replacedId,
-            source: { backup, content, sealedKey: toggleSeal(replica.state, backup.id, fileKey) },
-          };
-        });
-        const command = { type: 'restoreVolume', id, nodeId: plan.nodeId, parts } as const;
-        await proposeOrThrow(replica, command, caller, parts.length * BYTES_PER_PART);
-      }
-      return { taskId: getRecord(id)?.taskId ?? '', hasBegunEarlier: isRepeated };
+      const earlier = findSameRestore(replica.state, id, body);
+      if (earlier !== null) return { taskId: earlier, hasBegunEarlier: true };
+
+      const isTest = body.test === true;
+      const chosen = new Map<string, string>();
+      for (const { name, backupId } of body.volumes)
+        if (backupId !== null) chosen.set(name, backupId);
+      const request = { name: id, nodeId: body.nodeId, chosen, isTest };
+      const plan = await withStoreIfSet((store) => planRestore(replica, store, request, caller));
+
+      const { nodeId, memoryMiB } = plan;
+      const parts = toAgreedParts(replica.state, plan.parts, body);
+      const command = {
+        type: 'restoreVolume',
+        id,
+        nodeId,
+        parts,
+        ...(isTest && { test: { memoryMiB } }),
+      } as const;
+      await proposeOrThrow(replica, command, caller, parts.length * BYTES_PER_PART);
+      return { taskId: findSameRestore(replica.state, id, body) ?? '', hasBegunEarlier: false };
     },
   });
 }
 
-/** Makes every check that needs no download. `chosen` has the ids of backups by volume. */
+/** The unfinished task that does what this request asks for, or null. */
+function findSameRestore(state: ClusterState, id: string, body: RestoreBody): TaskId | null {
+  const { taskId, restore, test } = state.volumes.backups.get(id) ?? {};
+  const parts = taskId ? listTaskRecords(state, taskId).flatMap((each) => each.restore ?? []) : [];
+  const running = body.test ? test : { taskId, nodeId: restore?.nodeId, parts };
+  if (running?.nodeId !== body.nodeId) return null;
+
+  const isSame = body.volumes.every(({ name, replacedId, backupId, skipCheck = false }) => {
+    const part = running.parts.find((each) => each.name === name);
+    if (part?.replacedId !== replacedId) return false;
+    if (part.source === null) return backupId === null;
+    return part.source.backup.id === backupId && (part.check === 'skip') === skipCheck;
+  });
+  return isSame ? (running.taskId ?? null) : null;
+}
+
+/** Adds the keys of the request to a new plan. Throws if that is not the plan which the user has seen. */
+function toAgreedParts(
+  state: ClusterState,
+  planned: readonly Awaited<ReturnType<typeof choosePart>>[],
+  body: RestoreBody,
+): RestorePart[] {
+  return planned.map(({ name, source }) => {
+    const agreed = body.volumes.find((each) => each.name === name);
+    if (agreed?.backupId !== (source?.backup.id ?? null) || planned.length !== body.volumes.length)
+      throw cannotRestore(
+        'the volumes or their backups have changed since the restore was planned, so begin again',
+      );
+
+    const { replacedId, fileKey, skipCheck } = agreed;
+    if (source === null) return { name, replacedId, source };
+    if (fileKey === null) throw fieldError(['volumes'], `the backup of ${name} needs its fileKey`);
+
+    const { backup, content, hasDumpChanged } = source;
+    const sealedKey = toggleSeal(state, backup.id, fileKey);
+    const part = { name, replacedId, source: { backup, content, sealedKey } };
+    if (skipCheck) return { ...part, check: 'skip' };
+    return hasDumpChanged ? { ...part, check: 'warn' } : part;
+  });
+}
+
+interface PlanRequest {
+  readonly name: string;
+  readonly nodeId: string | undefined;
+  /** The ids of the backups that the user has named, by volume. */
+  readonly chosen: ReadonlyMap<string, string>;
+  readonly isTest: boolean;
+}
+
+/** Makes every check that needs no download. */
 async function planRestore(
   replica: Replica,
   store: ObjectStore | null,
-  name: string,
-  givenNodeId: string | undefined,
-  chosen: ReadonlyMap<string, string>,
+  { name, nodeId: givenNodeId, chosen, isTest }: PlanRequest,
   caller: Caller | null,
 ) {
+  if (isTest) requireRule(replica.state, 'restoreTests', 'a test of a restore');
+
   const refs = store === null ? [] : await listBackups(store);
   const { state } = replica;
   const node = chooseNode(replica, name, givenNodeId);
@@ -179,13 +207,16 @@ async function planRestore(
       'permissionDenied',
       `a restore of volume ${name} also affects the work of another team`,
     );
-  checkNode(node, names, services);
+  const stopped = isTest ? [] : services;
+  checkNode(node, names, stopped);
 
   const request = { replica, store, refs, name, nodeId: node.id, chosen, scope };
   const parts = await Promise.all(names.map((each) => choosePart(request, each)));
+  const temporary = planTemporaryInstances(state, node, parts, isTest);
   const warnings = [
+    ...temporary.warnings,
     ...names.flatMap((each) => describeCopies(state, each)),
-    ...describeHeldApplications(state, services, node.id),
+    ...describeHeldApplications(state, stopped, node.id),
     ...parts.flatMap((part) => part.warnings),
   ];
 
@@ -196,7 +227,15 @@ async function planRestore(
     throw cannotRestore(
       `the restore needs at least ${Math.ceil(neededMiB)} MiB beside the old data, but node ${node.id} has only ${freeMiB} MiB free`,
     );
-  return { nodeId: node.id as NodeId, parts, services: services.map(({ id }) => id), warnings };
+  return {
+    nodeId: node.id as NodeId,
+    parts,
+    isTest,
+    services: stopped.map(({ id }) => id),
+    temporaryServices: temporary.serviceIds,
+    memoryMiB: temporary.memoryMiB,
+    warnings,
+  };
 }
 
 /** A restored cluster does not know that a volume was moved or restored after the cluster's backup. */

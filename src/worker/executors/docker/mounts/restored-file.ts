@@ -1,6 +1,6 @@
+import { once } from 'node:events';
 import { lstat, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream/promises';
 import type { RestoredFile } from '../../../resources/attempt-resources.js';
 import { findUser } from '../results-archive.js';
 import { HELPER_TARGET, type ImageSource } from './image-files.js';
@@ -26,13 +26,17 @@ export async function putRestoredFile(
     const archive = tar.pack().on('error', () => {});
     for (const name of await listMissingParents(file))
       archive.entry({ name, type: 'directory', mode: 0o755, uid, gid });
-    const entry = archive.entry({ name: file.path, size: file.bytes, mode: 0o644, uid, gid });
+    const header = { name: file.path, size: file.bytes, mode: 0o644, uid, gid };
+    const entry = archive.entry(header, () => archive.finalize());
 
+    // `pipeline` would never settle, because an entry of tar-stream does not close as it expects.
     const stopped = AbortSignal.any([signal, ended.signal]);
-    await Promise.all([
-      pipeline(file.read(), entry, { signal: stopped }).then(() => archive.finalize()),
-      docker.extractUntil(id, archive, HELPER_TARGET, stopped),
-    ]);
+    const copy = async (): Promise<void> => {
+      for await (const chunk of file.read())
+        if (!entry.write(chunk)) await once(entry, 'drain', { signal: stopped });
+      entry.end();
+    };
+    await Promise.all([copy(), docker.extractUntil(id, archive, HELPER_TARGET, stopped)]);
   } finally {
     ended.abort();
     await docker.remove(id);

@@ -1,0 +1,71 @@
+/** What a program in the sandbox of a restore can reach. Each probe is first shown to work outside. */
+import { spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { join } from 'node:path';
+import { openSandbox } from '../../../src/worker/task/backups/sandbox.js';
+import { temporary } from '../../e2e/cluster.js';
+import t from '../../exact-tap.js';
+
+const skip =
+  spawnSync('unshare', ['--mount', '--net', 'true']).status !== 0 &&
+  'this test needs root on Linux';
+
+function succeeds(prefix: readonly string[], ...argv: string[]): boolean {
+  const [program = '', ...args] = [...prefix, ...argv];
+  return spawnSync(program, args).status === 0;
+}
+
+t.test(
+  'the old directory cannot be used or created again, and stays in its place',
+  { skip },
+  async (t) => {
+    const folder = temporary(t);
+    const [disk, old] = [join(folder, "the disk's data"), join(folder, 'data')];
+    mkdirSync(disk);
+    symlinkSync(disk, old);
+    writeFileSync(join(old, 'db'), 'rows');
+    const sandbox = await openSandbox({ hiddenPaths: [old], isOffline: false, seal: null });
+    t.teardown(sandbox.close);
+
+    const write = ['sh', '-c', 'mkdir -p "$0" && echo dump > "$0/db"'];
+    t.ok(succeeds(sandbox.enter(folder), ...write, join(folder, 'new')));
+    for (const path of [old, disk]) t.notOk(succeeds(sandbox.enter(folder), ...write, path));
+    t.equal(readFileSync(join(old, 'db'), 'utf8'), 'rows');
+  },
+);
+
+t.test(
+  'a sealed sandbox reaches no port, socket file or file of the machine',
+  { skip },
+  async (t) => {
+    const folder = temporary(t);
+    const at = (name: string): string => join(folder, name);
+    for (const name of ['mount', 'new', 'scratch', 'live']) mkdirSync(at(name));
+    const [tcp, unix] = [
+      createServer().listen(0, '127.0.0.1'),
+      createServer().listen(at('socket')),
+    ];
+    t.teardown(() => void [tcp.close(), unix.close()]);
+    await once(tcp, 'listening');
+
+    const seal = { mountPoint: at('mount'), writablePaths: [at('new')] };
+    const sandbox = await openSandbox({ hiddenPaths: [], isOffline: true, seal });
+    t.teardown(sandbox.close);
+    const inside = sandbox.enter(at('scratch'));
+
+    const { port } = tcp.address() as AddressInfo;
+    for (const target of [`INET->new("127.0.0.1:${port}")`, `UNIX->new("${at('socket')}")`]) {
+      const connect = ['perl', '-MIO::Socket', '-e', `IO::Socket::${target} or exit 1`];
+      t.same([succeeds([], ...connect), succeeds(inside, ...connect)], [true, false], target);
+    }
+
+    const names = ['new', 'scratch', 'live'];
+    t.ok(succeeds(inside, 'touch', ...names.map((name) => at(`${name}/file`))));
+    t.same(
+      names.map((name) => readdirSync(at(name))),
+      [['file'], ['file'], []],
+    );
+  },
+);

@@ -1,5 +1,8 @@
 import { ALL_PAGES, type ListParts } from './checks/part.js';
 
+const RUN_INTEGRATION =
+  'node --enable-source-maps dist/test/run-groups.js dist/integration-groups/*.js';
+
 export const listParts: ListParts = () => [
   {
     name: 'verify',
@@ -16,6 +19,13 @@ export const listParts: ListParts = () => [
     guards: [ALL_PAGES],
     command: ['make', '--no-print-directory', 'test'],
     toolsOfSomeTests: ['promtool'],
+  },
+  {
+    name: 'integration',
+    what: 'The tests pass that play long stories on whole clusters, such as the scenarios.',
+    tier: 'ci',
+    command: ['sh', '-c', RUN_INTEGRATION],
+    env: { TAP_TIMEOUT: '400' },
   },
   {
     name: 'workflows',
@@ -38,10 +48,11 @@ export const listParts: ListParts = () => [
   },
   {
     name: 'newest-node',
-    what: 'The quick tests pass on the newest Node.js.',
+    what: 'The quick tests and the integration tests pass on the newest Node.js.',
     tier: 'gate',
     guards: ['src/build', 'src/shared', 'system', 'package-lock.json'],
-    command: ['make', '--no-print-directory', 'test'],
+    command: ['sh', '-c', `make --no-print-directory test && ${RUN_INTEGRATION}`],
+    env: { TAP_TIMEOUT: '400' },
     nodeRelease: 26,
   },
   {

@@ -5,8 +5,9 @@ import { LEFT_OUT } from './reporter.js';
 import { listTests } from './suites.js';
 
 /**
- * Writes dist/groups, the files that `make test` and `npx tap` run, and dist/slow-groups, those of
- * `make check ONLY=slow-cases`. Each imports the tests of one process. Loading and warming up
+ * Writes dist/groups, the files that `make test` and `npx tap` run. The parts `integration` and
+ * `slow-cases` of `make check` run dist/integration-groups and dist/slow-groups. Each file there
+ * imports the tests of one process. Loading and warming up
  * the code costs more CPU than most tests, so the files of one folder share a process.
  */
 
@@ -26,7 +27,6 @@ const ISOLATED_IF_SLOW = ['test/sim/', 'test/chaos/'];
 const JOINED: Readonly<Record<string, string>> = {
   scheduler: 'cluster',
   services: 'sdk',
-  scenarios: 'sdk',
   errors: 'sdk',
   docs: 'cli',
   history: 'raft',
@@ -65,6 +65,7 @@ function getSlowPart(path: string): GroupFile[] {
 }
 
 const quick = listTests('quick');
+const integration = listTests('integration');
 
 writeGroups(
   'groups',
@@ -72,11 +73,16 @@ writeGroups(
   ISOLATED,
 );
 writeGroups(
+  'integration-groups',
+  integration.map((path) => ({ path })),
+  ISOLATED,
+);
+writeGroups(
   'slow-groups',
-  [...listTests('slow').map((path) => ({ path })), ...quick.flatMap(getSlowPart)],
+  [...listTests('slow').map((path) => ({ path })), ...[...quick, ...integration].flatMap(getSlowPart)],
   [...ISOLATED, ...ISOLATED_IF_SLOW],
 );
-const skips = (['slow', 'e2e', 'long'] as const).flatMap((suite) => {
+const skips = (['integration', 'slow', 'e2e', 'long'] as const).flatMap((suite) => {
   const reason = LEFT_OUT[`${suite}Files`];
   return listTests(suite).map((name) => `t.test('${name}', { skip: '${reason}' }, () => {});\n`);
 });

@@ -8,6 +8,8 @@ import type { Clock, Timer } from '../src/shared/clock.js';
 export class ManualClock implements Clock {
   /** The difference between `wallMs` and `nowMs`. Change it to make the wall clock jump. */
   wallOffsetMs = 1_700_000_000_000;
+  /** How often `until` checks its condition. Raise it in a test that waits through idle minutes. */
+  pollMs = 5;
   #atMs = 1000;
   readonly #timers = new Set<{ readonly dueMs: number; readonly call: () => void }>();
 
@@ -113,7 +115,7 @@ export class ManualClock implements Clock {
     while (!condition()) {
       if (this.#atMs - startMs > withinMs)
         throw new Error(`${what}: not within ${withinMs} ms; seen: ${JSON.stringify(seen())}`);
-      await this.advance(5);
+      await this.advance(this.pollMs);
     }
     return this.#atMs - startMs;
   }

@@ -18,6 +18,7 @@ export const FILE_ENDED = 'file ended: ';
 
 /** The reasons for what `make test` leaves out. These skips are counted instead of listed. */
 export const LEFT_OUT = {
+  integrationFiles: 'files for `make check ONLY=integration`',
   slowTests: 'tests for `make check ONLY=slow-cases`',
   slowFiles: 'files for `make check ONLY=slow-cases`',
   e2eFiles: 'files for `make check ONLY=e2e`',

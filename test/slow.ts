@@ -11,8 +11,8 @@ type Options = { readonly timeout?: number; readonly skip?: string | boolean };
 
 const folder = basename(dirname(process.argv[1] ?? ''));
 
-/** True in the processes of `make test`, which start from dist/groups (groups.ts). */
-export const isQuick = folder === 'groups';
+/** True in the processes of `make test` and of the part `integration` (groups.ts). */
+export const isQuick = folder === 'groups' || folder === 'integration-groups';
 
 function test(title: string, ...rest: [Body] | [Options, Body]): void {
   const [options, body] = rest.length === 1 ? [{}, rest[0]] : rest;

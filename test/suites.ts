@@ -3,17 +3,38 @@ import { join } from 'node:path';
 import { packageRoot } from './support/package-root.js';
 
 /**
- * Where a test file runs. `quick` is `make test`; the others are parts of `make check`: `e2e`,
- * `slow-cases`, and for `long` either a part of its own or `long-tests`.
+ * Where a test file runs. `quick` is `make test`; the others are parts of `make check`:
+ * `integration`, `e2e`, `slow-cases`, and for `long` either a part of its own or `long-tests`.
  */
-export type Suite = 'quick' | 'slow' | 'e2e' | 'long';
+export type Suite = 'quick' | 'integration' | 'slow' | 'e2e' | 'long';
+
+/**
+ * The files and folders whose tests play long stories on whole clusters, or try every combination.
+ * They would double the time of `make test`, so CI runs them as a separate part on every push.
+ */
+const INTEGRATION = [
+  'test/fixtures/',
+  'test/scenarios/',
+  'test/sim/',
+  'test/unit/manager/security/teams.',
+  'test/unit/manager/security/tokens.',
+  'test/unit/sdk/prefetch.',
+  'test/unit/services/addresses.',
+  'test/unit/services/apply-check.',
+  'test/unit/services/places.',
+  'test/unit/services/rollbacks.',
+  'test/unit/services/routes.',
+  'test/unit/services/volume-backups.',
+  'test/unit/storage/torn-tails.',
+];
 
 /** The suite that a compiled file's suffix or folder selects, or null if the file is no test. */
 function getSuite(path: string): Suite | null {
   if (path.endsWith('.long.js')) return 'long';
   if (path.endsWith('.slow.test.js')) return 'slow';
   if (!path.endsWith('.test.js')) return null;
-  return path.startsWith('test/e2e/') ? 'e2e' : 'quick';
+  if (path.startsWith('test/e2e/')) return 'e2e';
+  return INTEGRATION.some((prefix) => path.startsWith(prefix)) ? 'integration' : 'quick';
 }
 
 /** The compiled files of a suite, sorted, and relative to dist/. */

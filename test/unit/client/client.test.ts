@@ -398,6 +398,7 @@ t.test('submitMany: a task is sent again after each error that a request would b
 
 t.test('a lone run outlasts an outage, but not the replacement of its cluster', async (t) => {
   const { clock, cluster, client } = setUp();
+  clock.pollMs = 100;
   const running = outcome(client.run('work', null, { id: 'a' }));
   await clock.advance(1000);
   for (const address of cluster.addresses) cluster.kill(address);
@@ -532,6 +533,7 @@ t.test(
 
 t.test('waitFor: waiters take turns when they outnumber the long polls', async (t) => {
   const { clock, cluster, client } = setUp();
+  clock.pollMs = 100;
   await client.submitMany(Array.from({ length: 450 }, (_, at) => ({ id: `t${at}`, run })));
   const waiters = Array.from({ length: 450 }, (_, at) =>
     outcome(client.waitFor(`t${at}`, { timeout: 60_000 })),
@@ -562,6 +564,7 @@ t.test(
     process.on('warning', onWarning);
     t.teardown(() => process.off('warning', onWarning));
     const { clock, cluster, client } = setUp();
+    clock.pollMs = 100;
     await client.submit({ id: 'a', run });
     const many = new AbortController();
     const polling = Array.from({ length: 200 }, () =>
@@ -753,6 +756,7 @@ t.test(
   'a client stays with its cluster: it refuses other clusters and older timelines, and accepts a newer timeline',
   async (t) => {
     const { clock, cluster, client } = setUp();
+    clock.pollMs = 100;
     await client.submit({ id: 'a', run });
     // The old leader restarts from a disk of the previous timeline, and claims to lead.
     cluster.cluster = { id: 'fake', timeline: '2.b' };

@@ -13,6 +13,7 @@ import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
 
 const STEP_MS = 50;
+const MAX_POLL_MS = 500;
 const HEARTBEAT_MS = 1000;
 
 /** A worker whose attempts do what the test says. Only instances react to a stop. */
@@ -144,7 +145,7 @@ export class ServiceCluster {
   }
 
   async until(id: string, isDone: (view: ServiceView) => boolean, withinMs = 30_000) {
-    for (const deadline = this.nowMs + withinMs; ; await this.elapse(STEP_MS)) {
+    for (const deadline = this.nowMs + withinMs; ; await this.#elapseUntilChange()) {
       const view = await this.get(id);
       if (isDone(view)) return view;
       if (this.nowMs > deadline)
@@ -152,9 +153,43 @@ export class ServiceCluster {
     }
   }
 
+  /** Waits until the state changes. A view can also change with the time alone, so the wait is short. */
+  async #elapseUntilChange(): Promise<void> {
+    const getRevision = () => this.sim.leading?.replica.state.revision;
+    const [revision, deadline] = [getRevision(), this.nowMs + MAX_POLL_MS];
+    do await this.elapse(STEP_MS);
+    while (getRevision() === revision && this.nowMs < deadline);
+  }
+
   async elapse(ms: number): Promise<void> {
-    for (const deadline = this.nowMs + ms; this.nowMs < deadline; await this.sim.elapse(STEP_MS))
-      for (const worker of this.workers.values()) await this.#step(worker);
+    const deadline = this.nowMs + ms;
+    while (this.nowMs < deadline) {
+      for (const worker of this.workers.values()) if (this.#hasWork(worker)) await this.#step(worker);
+      await this.#elapseIdleSteps(deadline);
+    }
+  }
+
+  #hasWork({ reader, stopping, reportedAt }: FakeWorker): boolean {
+    const mustStop = stopping.size > 0 && !this.holdsStops;
+    return reader.lines.length > 0 || mustStop || this.nowMs - reportedAt >= HEARTBEAT_MS;
+  }
+
+  /** Lets one step pass, and then every further step in which no worker would do anything. */
+  async #elapseIdleSteps(deadline: number): Promise<void> {
+    const { scheduler } = this.sim;
+    let stepEndsAt = this.nowMs;
+    const beginStep = (): void => {
+      stepEndsAt = this.nowMs + STEP_MS;
+      scheduler.at(STEP_MS, null, 'sleep', () => {});
+    };
+
+    beginStep();
+    await scheduler.run(() => {
+      if (this.nowMs < stepEndsAt) return false;
+      const isOver = this.nowMs >= deadline || [...this.workers.values()].some((each) => this.#hasWork(each));
+      if (!isOver) beginStep();
+      return isOver;
+    });
   }
 
   async report(worker: FakeWorker, items: unknown[]): Promise<void> {

@@ -79,7 +79,10 @@ writeGroups(
 );
 writeGroups(
   'slow-groups',
-  [...listTests('slow').map((path) => ({ path })), ...[...quick, ...integration].flatMap(getSlowPart)],
+  [
+    ...listTests('slow').map((path) => ({ path })),
+    ...[...quick, ...integration].flatMap(getSlowPart),
+  ],
   [...ISOLATED, ...ISOLATED_IF_SLOW],
 );
 const skips = (['integration', 'slow', 'e2e', 'long'] as const).flatMap((suite) => {

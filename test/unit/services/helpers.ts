@@ -164,7 +164,8 @@ export class ServiceCluster {
   async elapse(ms: number): Promise<void> {
     const deadline = this.nowMs + ms;
     while (this.nowMs < deadline) {
-      for (const worker of this.workers.values()) if (this.#hasWork(worker)) await this.#step(worker);
+      for (const worker of this.workers.values())
+        if (this.#hasWork(worker)) await this.#step(worker);
       await this.#elapseIdleSteps(deadline);
     }
   }
@@ -186,7 +187,8 @@ export class ServiceCluster {
     beginStep();
     await scheduler.run(() => {
       if (this.nowMs < stepEndsAt) return false;
-      const isOver = this.nowMs >= deadline || [...this.workers.values()].some((each) => this.#hasWork(each));
+      const isOver =
+        this.nowMs >= deadline || [...this.workers.values()].some((each) => this.#hasWork(each));
       if (!isOver) beginStep();
       return isOver;
     });

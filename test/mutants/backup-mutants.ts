@@ -36,10 +36,10 @@ export const BACKUPS: readonly Mutant[] = [
   ),
   mutant(
     'backups-of-outdated-volume',
-    'old data becomes the newest backup',
-    'src/manager/leadership/controllers/volume-backups.ts',
-    'findVolumeProblem(state, volume) !== null',
-    'false',
+    'the request to back up an outdated copy is accepted',
+    'src/cluster/commands/volume-backups.ts',
+    'findVolumeProblem(state, volume)',
+    'null',
     unit('an outdated volume is not backed up'),
   ),
 ];

@@ -24,6 +24,8 @@ t.setTimeout(0);
 
 const THREE = { managers: 3 };
 const WORKERS = 'guides/queues.md';
+/** Many stories submit tasks without starting a worker, so the general rule reports `noNodeReady`. */
+const NO_WORKER = 'Problem';
 const about = (value: number) => [0.9 * value, 1.1 * value] as const;
 
 /** Each story begins after a healthy minute. */
@@ -66,14 +68,14 @@ situation('the managers go down one by one', THREE, async (cluster, seen, follow
   await cluster.run(0.5);
   seen.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
   await cluster.run(4);
-  seen.fires('ManagerDown');
+  seen.fires('ManagerDown', NO_WORKER);
   for (const manager of sim.managers) if (manager.up && manager !== follower) sim.crash(manager);
   await cluster.run(2);
-  seen.fires('ManagerDown', 'NoLeader');
+  seen.fires('ManagerDown', 'NoLeader', NO_WORKER);
   seen.shows({ Leader: 0, 'Managers up': 1 });
   sim.crash(follower);
   await cluster.run(0.5);
-  seen.fires('ManagerDown', 'NoLeader');
+  seen.fires('ManagerDown', 'NoLeader', NO_WORKER);
   seen.shows({ Leader: 0, 'Managers up': 0, 'Nodes lost': null, 'Longest wait': null, Cluster: 1 });
   // A Prometheus that restarts now finds no targets.
   for (let count = 0; count < 6; count++) seen.add([]);
@@ -134,10 +136,10 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, seen, foll
   await cluster.restart(follower);
   await cluster.submit(1, { delay: '1d' });
   await cluster.run(11);
-  seen.fires('ManagerRepairing', 'ManagerLagging');
+  seen.fires('ManagerRepairing', 'ManagerLagging', NO_WORKER);
   cluster.sim.network.heal();
   await cluster.run(1);
-  seen.fires();
+  seen.fires(NO_WORKER);
 });
 
 for (const [wrong, alert] of [
@@ -156,7 +158,7 @@ for (const [wrong, alert] of [
     await cluster.submit(1);
     await cluster.call('startVerification');
     await cluster.run(3);
-    seen.fires(alert);
+    seen.fires(alert, NO_WORKER);
   });
 
 situation('one clock is wrong, then no two agree', THREE, async (cluster, seen, follower) => {
@@ -179,7 +181,7 @@ situation('the state and the disk fill up', {}, async (cluster, seen) => {
   for (let count = 0; count < 3; count++) await cluster.submit(700);
   cluster.sim.leader.freeBytes = 5e9;
   await cluster.run(6);
-  seen.fires('StateNearlyFull', 'DiskFull');
+  seen.fires('StateNearlyFull', 'DiskFull', NO_WORKER);
   seen.shows({ 'Free disk': 5e9 });
 });
 
@@ -190,7 +192,7 @@ situation(
     await cluster.run(12, () => {
       for (let count = 0; count < 5; count++) cluster.send('submitTask', JOB);
     });
-    seen.fires('DiskSlow', 'HighSubmitLatency', 'Overloaded');
+    seen.fires('DiskSlow', 'HighSubmitLatency', 'Overloaded', NO_WORKER);
     seen.shows({
       'Synced writes, p99': [0.7, 1],
       'Request duration, p99': [0.7, 2],

@@ -69,7 +69,8 @@ export class StallWatch {
   list(state: ClusterState, nowMs: ClusterTime): readonly Stall[] {
     const intervalMs = Math.max(SEARCH_INTERVAL_MS, SEARCH_INTERVAL_MS_PER_NODE * state.nodes.size);
     const isRecent = nowMs - this.#searchedAt < intervalMs;
-    const isStillRunning = ({ oldest }: Stall): boolean => oldest.status.state === 'running';
+    const isStillRunning = ({ oldest }: Stall): boolean =>
+      oldest.status.state === 'running' || oldest.status.state === 'assigned';
     if (isRecent && this.#stalls?.every(isStillRunning)) return this.#stalls;
 
     this.#stalls = findStalls(state, nowMs, () => this.#listHung(state, nowMs));

@@ -11,6 +11,7 @@ from unittest import mock
 from quorate.client import QuorateClient, QuorateError, task_request
 
 ACCEPTED = 200, {"id": "t", "existing": False}
+BUSY = 429, {"code": "overloaded", "detail": "this one waited for 501 ms"}
 LOST = None
 HUNG = "no response until the client closes the connection"
 FINISHED = {"id": "t", "state": "succeeded", "result": {"value": 7}}
@@ -24,6 +25,7 @@ class ClientTests(unittest.TestCase):
     def serve(self, *responses, window_ms=60_000):
         """Returns an address, and the bodies that it has received. The last response is repeated."""
         bodies = []
+        timeouts = self.announced_timeouts = []
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
@@ -32,11 +34,14 @@ class ClientTests(unittest.TestCase):
                     bodies.append(
                         json.loads(self.rfile.read(int(self.headers["content-length"] or 0)) or "0")
                     )
+                    timeouts.append(int(self.headers["x-quorate-timeout-ms"]))
                     response = responses[min(len(bodies), len(responses)) - 1]
                 if response is HUNG:
                     self.rfile.read()
                 elif response is not LOST:
                     self.send_response_only(response[0])
+                    if response is BUSY:
+                        self.send_header("x-quorate-busy", "1")
                     self.end_headers()
                     self.wfile.write(json.dumps(response[1]).encode())
 
@@ -58,6 +63,14 @@ class ClientTests(unittest.TestCase):
         QuorateClient(address, "").submit("a")
         self.assertEqual(bodies, [bodies[0]] * 5)
         self.assertIn("id", bodies[0])
+
+    def test_a_try_waits_longer_only_while_the_cluster_is_overloaded(self):
+        for busy_seconds, expected in (600, [2000, 2000, 5000, 5000]), (0, [2000] * 4):
+            with mock.patch("quorate.client._managers._BUSY_SECONDS", busy_seconds):
+                client = QuorateClient(self.serve(ACCEPTED, BUSY, ACCEPTED)[0], "", request_timeout=600)
+                for _ in range(3):
+                    client.submit("a")
+            self.assertEqual(self.announced_timeouts, expected)
 
     def test_a_request_that_node_has_not_parsed_is_repeated(self):
         paused = problem(400, "invalidRequest", detail="this is not a valid HTTP/1.1 request")

@@ -15,7 +15,10 @@ export interface ClientOptions {
   readonly managers: readonly string[];
   /** The limit for one operation with all its retries: `'30s'` (the default), or milliseconds. */
   readonly requestTimeout?: number | string;
-  /** The limit for one attempt at one manager: `'5s'` (the default), or milliseconds. */
+  /**
+   * The limit for one attempt at one manager: `'5s'` (the default), or milliseconds. While the
+   * cluster is overloaded, a submit gets twice this time.
+   */
   readonly attemptTimeout?: number | string;
   /** The transport. close() does not close it. */
   readonly transport: UnaryTransport;

@@ -17,10 +17,19 @@ import { getSocketPath } from './unix-socket.js';
 const SEARCH_MS = 30;
 const MAX_SEARCH_MS = 500;
 const SEARCH_FAST_MS = 3000;
+/**
+ * An overloaded cluster may have thousands of clients, whose probes would hold up the election. So
+ * those clients pause for up to this long before each round of probes, including the first round.
+ */
+const BUSY_SEARCH_MS = 1500;
 
 /** A slow manager gets longer, because each timeout costs it a new connection with a handshake. */
 const PROBE_TIMEOUT_MS = 1000;
 const MAX_PROBE_TIMEOUT_MS = 4000;
+/** A probe that has timed out keeps its connection until this long after its start. */
+const LATE_PROBE_MS = 8000;
+/** A manager responds to a probe before all other work, so a slower response means an overload. */
+const SLOW_PROBE_MS = 750;
 /** How long managers that still name a failed leader are ignored, unless the term is newer. */
 const DISTRUST_OTHERS_MS = 1000;
 /** How long a failed manager's own claim to lead is ignored: a new leader needs one round trip. */
@@ -29,6 +38,8 @@ const DISTRUST_SELF_MS = 25;
 const TERM_RESET_MS = 5000;
 const CONNECT_BACKOFF_MS = 250;
 const MAX_ADDRESSES = 32;
+/** The cluster counts as overloaded for this long after the latest sign of an overload. */
+const BUSY_MS = 15_000;
 
 /** What the client knows of one manager. */
 interface ManagerState {
@@ -121,6 +132,7 @@ export class Managers {
   #polling = false;
   #hasDiscovered = false;
   #nextIndex = 0;
+  #busyUntil = Number.NEGATIVE_INFINITY;
   #checking: Promise<void> | null = null;
 
   constructor(options: {
@@ -214,6 +226,16 @@ export class Managers {
     return known.length === 0 ? DEFAULT_RETRY_WINDOW_MS : Math.min(...known);
   }
 
+  /** Whether the cluster was overloaded a moment ago. The client then asks less often who leads. */
+  get isBusy(): boolean {
+    return this.#clock.nowMs() < this.#busyUntil;
+  }
+
+  /** Reports that an overloaded manager has delayed or rejected a call. */
+  markBusy(): void {
+    this.#busyUntil = this.#clock.nowMs() + BUSY_MS;
+  }
+
   /** Reports that `address` served a call. */
   succeeded(address: string): void {
     this.#leaderLostAt = null;
@@ -278,25 +300,45 @@ export class Managers {
         });
       }
       this.#waiters.add(waiter);
-      if (!this.#polling) this.#search();
+      if (this.#polling) return;
+
+      this.#polling = true;
+      if (this.isBusy) this.#searchAfter(BUSY_SEARCH_MS);
+      else this.#search();
     });
   }
 
-  /** Asks all managers once for a newer leader than `target`. Waits for at most 300 ms. */
-  check(): Promise<void> {
+  /**
+   * Asks the managers once for a newer leader than `target`. Waits for at most 300 ms. `waitingAt`
+   * is the address at which the caller is waiting for a response.
+   */
+  check(waitingAt?: string): Promise<void> {
     this.#checking ??= new Promise<void>((resolve) => {
       const timer = this.#clock.after(CHECK_MS, resolve);
       this.#probeLearned();
-      void Promise.all(
-        [...this.#managers.values()].filter(isUsable).map((manager) => this.#probe(manager)),
-      ).then(() => {
-        timer.cancel();
-        resolve();
-      });
+      void Promise.all(this.#chooseToCheck(waitingAt).map((manager) => this.#probe(manager))).then(
+        () => {
+          timer.cancel();
+          resolve();
+        },
+      );
     }).then(() => {
       this.#checking = null;
     });
     return this.#checking;
+  }
+
+  /**
+   * Leaves out a leader at which a call is waiting. The probe would cost that leader a second
+   * connection, and if the leader has been replaced, the other managers will say so.
+   */
+  #chooseToCheck(waitingAt: string | undefined): ManagerState[] {
+    const usable = [...this.#managers.values()].filter(isUsable);
+    const others = usable.filter(({ address }) => address !== waitingAt);
+    const canAskOthers = others.some(
+      ({ address, hasAnswered, probing }) => probing || (hasAnswered && !this.isSilent(address)),
+    );
+    return waitingAt === this.target && canAskOthers ? others : usable;
   }
 
   /** Returns each usable manager in turn. Followers forward the calls that need a leader. */
@@ -327,13 +369,14 @@ export class Managers {
       this.#polling = false;
       return;
     }
-    this.#polling = true;
     const nowMs = this.#clock.nowMs();
     this.#leaderLostAt ??= nowMs;
     for (const manager of this.#managers.values()) void this.#probe(manager);
-    this.#clock.after(jitter(this.#random, searchPauseMs(nowMs - this.#leaderLostAt)), () =>
-      this.#search(),
-    );
+    this.#searchAfter(this.isBusy ? BUSY_SEARCH_MS : searchPauseMs(nowMs - this.#leaderLostAt));
+  }
+
+  #searchAfter(pauseMs: number): void {
+    this.#clock.after(jitter(this.#random, pauseMs), () => this.#search());
   }
 
   #probeLearned(): void {
@@ -346,20 +389,35 @@ export class Managers {
     if (manager.probing || this.closed || this.#clock.nowMs() < manager.nextProbeAt) return;
     manager.probing = true;
     const startedAt = this.#clock.nowMs();
-    const query = this.cluster === null ? {} : { cluster: this.cluster.id };
-    const result = await this.#transport.call(
-      manager.address,
-      'getLeader',
-      { params: {}, query, body: null },
-      { timeoutMs: manager.probeTimeoutMs },
-    );
+    const result = await this.#askForLeader(manager);
+    const tookMs = this.#clock.nowMs() - startedAt;
     manager.probing = false;
+
+    if (result.kind === 'ok' && tookMs > SLOW_PROBE_MS) this.markBusy();
     if (/^https:/.test(manager.address))
-      manager.probeTimeoutMs = Math.min(
-        MAX_PROBE_TIMEOUT_MS,
-        PROBE_TIMEOUT_MS + 4 * (this.#clock.nowMs() - startedAt),
-      );
+      manager.probeTimeoutMs = Math.min(MAX_PROBE_TIMEOUT_MS, PROBE_TIMEOUT_MS + 4 * tookMs);
     this.#onResponse(manager, result);
+  }
+
+  /**
+   * After the probe's timeout, the manager counts as silent, but the probe stays open. If a crowd of
+   * clients hung up and connected again, the manager would do nothing but accept dead connections.
+   * A client with only one address does hang up, because a proxy may then pick another manager.
+   */
+  async #askForLeader(manager: ManagerState): Promise<RequestResult<'getLeader'>> {
+    const { address, probeTimeoutMs } = manager;
+    const query = this.cluster === null ? {} : { cluster: this.cluster.id };
+    const ask = (timeoutMs: number) =>
+      this.#transport.call(address, 'getLeader', { params: {}, query, body: null }, { timeoutMs });
+    if (this.usable.length === 1) return ask(probeTimeoutMs);
+
+    const reason = `no response within ${Math.round(probeTimeoutMs)} ms`;
+    const timer = this.#clock.after(probeTimeoutMs, () =>
+      this.#onResponse(manager, { kind: 'unreachable', sent: true, reason }),
+    );
+    const result = await ask(LATE_PROBE_MS);
+    timer.cancel();
+    return result;
   }
 
   #onResponse(manager: ManagerState, result: RequestResult<'getLeader'>): void {
@@ -412,6 +470,10 @@ export class Managers {
     )
       return;
     const named = this.#learnNamed(leader);
+    // The leader's own response will free the probe's connection. A call that did not wait for that
+    // response would open a second connection, and so would every other client of the crowd.
+    if (this.isBusy && this.target === null && named?.probing) return;
+
     const isDirect = named !== null && (named === reporter || named.hasAnswered);
     let distrustMs = named === reporter ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS;
     if (!isDirect) {

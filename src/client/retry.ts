@@ -31,8 +31,14 @@ export type OperationResult<Name extends RouteName> =
 
 /** How often a call that waits for its response checks for a newer leader. */
 const CHECK_LEADER_MS = 750;
+/** At an overloaded cluster a long wait is normal, and the checks of all clients would add load. */
+const BUSY_CHECK_LEADER_MS = 3000;
 /** After this long without a leader any manager is called: it may reach one that we cannot. */
 const FIND_MS = 1000;
+/** The same at an overloaded cluster, whose managers are asked less often. */
+const BUSY_FIND_MS = 3000;
+/** An overloaded manager should refuse a call with a short timeout within this time. */
+const REFUSAL_MS = 1000;
 /** With less time left than this, a missing response does not mean that the manager failed. */
 const FAIR_ATTEMPT_MS = 250;
 /**
@@ -74,10 +80,11 @@ export async function execute<Name extends RouteName>(
     const repeatedSince = SUBMITS.has(name) ? ambiguousSince : undefined;
     // A first call is sent before any manager has named its retry window.
     if (repeatedSince !== undefined && managers.cluster === null) await managers.check();
+    const findMs = managers.isBusy ? BUSY_FIND_MS : FIND_MS;
     const address =
       managers.target ??
       managers.entry ??
-      (leaderless ? null : await managers.find(Math.min(FIND_MS, deadlineAt - clock.nowMs()))) ??
+      (leaderless ? null : await managers.find(Math.min(findMs, deadlineAt - clock.nowMs()))) ??
       managers.next();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     const leftMs = deadlineAt - clock.nowMs();
@@ -88,7 +95,7 @@ export async function execute<Name extends RouteName>(
     sentAt = deadlineAt - leftMs;
     if (repeatedSince !== undefined)
       checkRetryWindow(sentAt - repeatedSince, managers.retryWindowMs);
-    const attemptMs = Math.max(1, Math.min(limits.attemptMs, leftMs));
+    const attemptMs = Math.max(1, Math.min(getAttemptMs(managers, name, limits), leftMs));
     const result = await attemptAt(
       context,
       address,
@@ -101,7 +108,8 @@ export async function execute<Name extends RouteName>(
     if (result.kind === 'ok') {
       if (!leaderless) managers.succeeded(address);
       if (managers.target !== null) void managers.discoverOnce(managers.target, limits.attemptMs);
-      return { ...result, ambiguous };
+      if (result.isBusy) managers.markBusy();
+      return { kind: 'ok', response: result.response, ambiguous };
     }
     if (result.kind === 'moved') {
       ambiguous = true;
@@ -136,9 +144,17 @@ export async function execute<Name extends RouteName>(
       }
       last = `${address}: ${rejection.code}: ${rejection.detail}`;
       code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
-      if (rejection.code === 'overloaded')
+      if (rejection.code === 'overloaded') {
+        managers.markBusy();
         waitMs = overloadBackoffMs(context.random, overloads++, rejection.retryAfterMs);
-      else {
+        // A last attempt without the time for a response would turn this refusal into an unknown
+        // outcome, so the call lets its time run out instead.
+        const neededMs = Math.min(clock.nowMs() - sentAt, REFUSAL_MS);
+        if (clock.nowMs() + waitMs + neededMs > deadlineAt) {
+          await pause(clock, Math.max(0, deadlineAt - clock.nowMs()), limits.signal);
+          break;
+        }
+      } else {
         managers.failed(address, `${rejection.code} (${rejection.detail})`);
         if (rejection.code === 'outcomeUnknown') ambiguous = true;
       }
@@ -160,6 +176,15 @@ export async function execute<Name extends RouteName>(
     code,
     `${summary} ${code === 'overloaded' ? 'Send fewer requests, or try again later.' : 'Check that a majority of the managers is running and can be reached.'}`,
   );
+}
+
+/**
+ * A submit waits twice as long at an overloaded manager, because sending the submit again would cost
+ * that manager a new connection. Behind a load balancer, only the timeout reveals a frozen manager.
+ */
+function getAttemptMs(managers: Managers, name: RouteName, { attemptMs }: RetryLimits): number {
+  const shouldWait = managers.isBusy && SUBMITS.has(name) && !managers.mayBeBalanced;
+  return shouldWait ? 2 * attemptMs : attemptMs;
 }
 
 /** A repeated long poll waits only for the rest of its time, so it ends even if a proxy keeps cutting it. */
@@ -227,17 +252,19 @@ function attemptAt<Name extends RouteName>(
   return new Promise((resolve) => {
     let responded = false;
     let { term } = managers;
+    const getPauseMs = (): number => (managers.isBusy ? BUSY_CHECK_LEADER_MS : CHECK_LEADER_MS);
     const checkLeader = async (): Promise<void> => {
-      await managers.check();
+      await managers.check(address);
       if (responded) return;
       term ||= managers.term;
       // A shorter way to the same leader is no reason to send a call twice.
       const isStuck = managers.term !== term || managers.isSilent(address);
       if (isStuck && managers.target !== null && managers.target !== address)
         resolve({ kind: 'moved' });
-      else timer = clock.after(CHECK_LEADER_MS, checkLeader);
+      else timer = clock.after(getPauseMs(), checkLeader);
     };
-    let timer = clock.after(CHECK_LEADER_MS, checkLeader);
+
+    let timer = clock.after(getPauseMs(), checkLeader);
     void pending.then((result) => {
       responded = true;
       timer.cancel();

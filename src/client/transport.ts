@@ -4,7 +4,14 @@ import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import type { Route } from '../protocol/routes/route.js';
-import { FORWARDED_HEADER, PAYLOADS_HEADER, type RouteName, routes } from '../protocol/routes.js';
+import {
+  BUSY_HEADER,
+  FORWARDED_HEADER,
+  PAYLOADS_HEADER,
+  type RouteName,
+  routes,
+  TIMEOUT_HEADER,
+} from '../protocol/routes.js';
 import type { AssignmentUpdate } from '../protocol/schemas/workers.js';
 import { bearer, pinsCa } from '../protocol/token.js';
 import type {
@@ -190,6 +197,7 @@ export class HttpTransport implements Transport {
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
     }
+    const deadlineAt = clock.nowMs() + timeoutMs;
     return new Promise((resolve) => {
       let request: ClientRequest | null = null;
       const cleanUp = (): void => {
@@ -237,12 +245,13 @@ export class HttpTransport implements Transport {
           });
           const { decodePayloads = decodeToValues } = this.#options;
           if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
-          resolve(result as Result | Failure);
+          const isBusy = result.kind === 'ok' && response.headers[BUSY_HEADER] === '1';
+          resolve((isBusy ? { ...result, isBusy } : result) as Result | Failure);
         });
       };
       const start = (): void => {
         try {
-          request = this.#send(pool, outgoing, options)
+          request = this.#send(pool, outgoing, options, deadlineAt - clock.nowMs())
             .on('response', onResponse)
             .on('error', fail)
             .once('close', pool.release);
@@ -264,11 +273,13 @@ export class HttpTransport implements Transport {
     { agent, url }: ConnectionPool,
     { method, target, body }: EncodedRequest,
     options: RequestOptions,
+    leftMs: number,
   ): ClientRequest {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
     // Not the faster array of names and values: OpenTelemetry's HTTP instrumentation garbles that.
     const headers: Record<string, string | number> = { host: url.host, [PAYLOADS_HEADER]: '1' };
+    headers[TIMEOUT_HEADER] = Math.round(leftMs);
     if (method !== 'GET') headers['content-length'] = Buffer.byteLength(body ?? '');
     if (body !== null) headers['content-type'] = 'application/json';
     if (authorization !== null) headers['authorization'] = authorization;

@@ -16,9 +16,12 @@ export interface Unreachable {
   readonly retryAfterMs?: number;
 }
 
-/** rejected: the manager responded with a problem document. */
+/**
+ * `rejected` means that the manager responded with a problem document. `isBusy` is set if the
+ * request had to wait long for its turn, because the manager is overloaded.
+ */
 export type RequestResult<Name extends RouteName> =
-  | { readonly kind: 'ok'; readonly response: ResponseOf<Name> }
+  | { readonly kind: 'ok'; readonly response: ResponseOf<Name>; readonly isBusy?: true }
   | { readonly kind: 'rejected'; readonly problem: Problem }
   | Unreachable;
 

@@ -21,7 +21,7 @@ export const OVERLOAD: readonly Mutant[] = [
     'deposed-leader-resumes',
     'a leader without a quorum tells a worker which attempts to stop',
     'src/manager/api/handlers/workers.ts',
-    "to stop.\n  await replica.read('worker');",
+    "to stop.\n  await replica.read('control');",
     'to stop.',
     unit('a leader without a quorum resumes no session'),
   ),

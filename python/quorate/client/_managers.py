@@ -2,7 +2,8 @@
 
 Followers forward calls, so the client stays with one manager until that fails, and then takes the
 next. A frozen manager only stays silent. So a try gets two seconds, and twice as many once each
-manager has been too slow: a busy cluster must still be able to respond.
+manager has been too slow: a busy cluster must still be able to respond. If a manager has just said that
+it is overloaded, a try gets five seconds, because waiting costs that manager less than a further try.
 
 Every call can be repeated, because it carries an id. For a submit, that holds only within the managers'
 retry window, after which they may have run the task and forgotten it.
@@ -63,6 +64,9 @@ DONE_BY_EARLIER_TRY = {
 """After a try without a response, these refusals mean that it was carried out."""
 
 _FIRST_TRY_SECONDS = 2.0
+_BUSY_TRY_SECONDS = 5.0
+# The cluster counts as overloaded for this long after a manager has said so.
+_BUSY_SECONDS = 5.0
 _MIN_BYTES_PER_SECOND = 250_000
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.025, 1.0
 _USABLE_WINDOW_SHARE = 0.9
@@ -112,6 +116,7 @@ class Managers:
         self._timeout = timeout
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
         self._current = 0
+        self._busy_until = 0.0
         self.has_had_contact = False
         """Whether a manager has ever responded, even with an error."""
         self.may_be_balanced = len(urls) == 1
@@ -150,6 +155,8 @@ class Managers:
         index, tries, slow_tries = self._current, 0, 0
         while True:
             url, pause, code = self._urls[index], 0.0, "noLeader"
+            if time.monotonic() < self._busy_until:
+                call.try_seconds = max(call.try_seconds, _BUSY_TRY_SECONDS)
             try:
                 return self._try(url, call)
             except QuorateError as error:
@@ -262,6 +269,7 @@ class Managers:
             query["wait"], seconds = f"{round(wait * 1000)}ms", seconds + wait
         target = urlsplit(url).path + call.path + (f"?{urlencode(query)}" if query else "")
         headers = {**self._headers, **({"content-type": "application/json"} if call.body else {})}
+        headers["x-quorate-timeout-ms"] = str(round(1000 * call.limit(call.try_seconds)))
         call.unanswered_since = call.unanswered_since or time.monotonic()
         try:
             connection.sock.settimeout(call.limit(seconds))
@@ -270,6 +278,8 @@ class Managers:
                 with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
                     connection.request(ROUTES[call.route][0], target, call.body, headers)
                 with connection.getresponse() as response:
+                    if response.getheader("x-quorate-busy") == "1":
+                        self._busy_until = time.monotonic() + _BUSY_SECONDS
                     return response.status, response.read()
         except BaseException as error:
             connection.close()

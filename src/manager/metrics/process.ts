@@ -12,7 +12,7 @@ export function addProcessMetrics(
 ): void {
   gauge(
     'work_delay_seconds',
-    'How long the oldest unhandled call has waited, by class: calls from workers, submits, or other requests',
+    'How long the oldest unhandled call has waited, by class: control (workers that rejoin, and renewals of leases), other calls from workers, submits, or other requests',
     ['class'],
     () => WORK_CLASSES.map((name): Sample => [{ class: name }, replica.work.delayMs(name) / 1000]),
   );

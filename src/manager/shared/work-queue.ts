@@ -2,50 +2,64 @@
  * Protects the leader from overload. Suppose that thousands of sockets become readable at the same
  * time. If the leader served them all first, its heartbeats would be late, and the resulting
  * election would cause even more load. So this work runs in *slices* of 10 ms, and the event loop
- * serves Raft between the slices. There are three classes of work:
+ * serves Raft between the slices. There are four classes of work:
  *
- * - `worker` (reports and registrations) runs first.
+ * - `control` (workers that rejoin after a failover, renewals of leases, one scrape) runs first.
+ * - `worker` (reports and other calls of workers) runs next, but gets at least every eighth turn.
  * - `request` (other calls of the API) runs next, but gets at least a tenth of the time.
  * - `submit` (new tasks) runs last, but gets at least a thirtieth of the time.
  *
  * A job runs immediately if nothing is ahead of it and the slice has time left. Otherwise the job
- * waits for its turn within its class. If a class has not been empty for 2 s, it is overloaded, and
- * rejects the jobs that have waited for more than 500 ms. Measuring the delay tells a burst from an
- * overload on a machine of any speed, which the length of the queue would not do.
+ * waits in the lane of its class. work-lane.ts decides which job of a lane is next, and which jobs
+ * are rejected under overload.
  *
  * - A rejected job has not run, so its caller can safely repeat it. A job that has no `reject` is
  *   never rejected.
  * - While the host's `holdsSubmits` is true, submits get only their minimum share of the time, even
  *   if nothing else is waiting.
+ * - While a fleet is rejoining, slices take 40 ms, and the shares of the time shrink to a third.
+ * - No rejection starts in the last 5 ms of a slice. A busy leader spends most of its time
+ *   outside of slices, so even a small share of the time could otherwise fill every slice.
  * - A running job is never interrupted, so long work must `yield`.
  *
- * Source: CoDel (RFC 8289), for judging a queue by its delay. We do not use CoDel's control law.
  * Reasons: docs/decisions/failover.md#overload.
  */
 
-import Denque from 'denque';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { type Job, Lane, MAX_DELAY_MS, type Patience, type TimeShare } from './work-lane.js';
 
-export const WORK_CLASSES = ['worker', 'request', 'submit'] as const;
+/** The most important class comes first. */
+export const WORK_CLASSES = ['control', 'worker', 'request', 'submit'] as const;
 export type WorkClass = (typeof WORK_CLASSES)[number];
 
 /** The length of a slice: within one event loop iteration, no job starts after this time. */
 export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
-/** This many new connections may be accepted between two slices. */
-const MAX_SKIPPED_SLICES = 32;
+/** At most this many new connections are accepted between two slices. */
+const MAX_ACCEPTS_IN_A_ROW = 256;
+/** A crowd may open this many connections at that speed. */
+const MAX_ACCEPT_CREDIT = 4096;
+/** After that, each slice earns this many, so that endless new connections cannot starve the jobs. */
+const ACCEPTS_PER_SLICE = 32;
+/**
+ * Reports are guaranteed turns instead of time, because nearly all of a report's cost arises after
+ * its job.
+ */
+const MAX_CONTROL_JOBS_IN_A_ROW = 7;
+/** If this many control jobs wait, a fleet is rejoining. */
+const MIN_REJOIN_JOBS = 32;
+/** Slices are longer then. Otherwise the work between the slices would take most of the time. */
+export const REJOIN_SLICE_MS = 40;
+/** The minimum shares of the time are divided by this number then. */
+const REJOIN_SHARE_DIVISOR = 3;
 /** The share of the time that a class gets even while more important work waits. */
 const MIN_SHARE = 0.1;
 /** A third of MIN_SHARE, because applying and storing a task costs twice as much as its job. */
 const MIN_SUBMIT_SHARE = MIN_SHARE / 3;
-/** The period over which that share is averaged. */
-const SHARE_WINDOW_MS = 500;
-/** A queue that was never empty for this long is overloaded, not just absorbing a burst. */
-export const BURST_MS = 2000;
-/** An overloaded queue rejects the jobs that have waited longer. */
-export const MAX_DELAY_MS = 500;
+/** While submits are held, the queue checks at least this often for submits to reject. */
+const MAX_SLEEP_MS = 100;
 
 export interface WorkQueueHost {
   /** Called before each job. Sends Raft's heartbeats if they are overdue. */
@@ -54,35 +68,31 @@ export interface WorkQueueHost {
   holdsSubmits(): boolean;
 }
 
-interface Job {
-  readonly queuedAt: MonotonicTime;
-  readonly run: () => void;
-  readonly reject: ((error: QuorateError) => void) | null;
-}
-
-class Lane {
-  readonly jobs = new Denque<Job>();
-  /** When it was last empty. */
-  emptyAt: MonotonicTime = 0;
-  /** From this time on, the lane's minimum share lets it run before higher-priority work. */
-  entitledAt: MonotonicTime = Number.NEGATIVE_INFINITY;
-  shed = 0;
-}
-
 export class WorkQueue {
   readonly #clock: Clock;
   readonly #host: WorkQueueHost;
-  readonly #lanes = { worker: new Lane(), request: new Lane(), submit: new Lane() };
+  readonly #lanes = {
+    control: new Lane(null),
+    worker: new Lane(null),
+    request: new Lane(MIN_SHARE),
+    submit: new Lane(MIN_SUBMIT_SHARE),
+  };
   #size = 0;
   /** Null until a job has run in this iteration. */
   #sliceEndsAt: MonotonicTime | null = null;
   #isScheduled = false;
   #shareTimer: Timer | null = null;
-  /** The lane whose share pays for the job that began at `#chargedAt`. */
-  #charged: Lane | null = null;
+  /** The share that pays for the job that began at `#chargedAt`. */
+  #charged: TimeShare | null = null;
   #chargedAt: MonotonicTime = 0;
   #hasAccepted = false;
+  /** Whether the latest slice was skipped because of a new connection. */
+  #isAccepting = false;
   #skippedSlices = 0;
+  #acceptCredit = MAX_ACCEPT_CREDIT;
+  /** The number of jobs for which the scheduled slice has callbacks. */
+  #turns = 0;
+  #controlJobsInARow = 0;
   #streams: WorkQueue | null = null;
 
   constructor(
@@ -97,32 +107,42 @@ export class WorkQueue {
    * Calls `run`, which must not throw: at once if nothing waits, else in a later slice. Under
    * overload it calls `reject` instead; a job without one is never shed.
    */
-  add(workClass: WorkClass, run: () => void, reject: Job['reject'] = null): void {
+  add(
+    workClass: WorkClass,
+    run: () => void,
+    reject: Job['reject'] = null,
+    patience: Patience = 'short',
+  ): void {
     this.serveConsensus();
     const lane = this.#lanes[workClass];
     const nowMs = this.#clock.nowMs();
-    if (!lane.jobs.isEmpty() || this.#isOutranked(lane) || !this.#hasTime(nowMs))
-      this.#push(lane, { queuedAt: nowMs, run, reject });
-    else {
+
+    if (lane.isEmpty && !this.#isOutranked(lane) && this.#hasTime(nowMs)) {
       this.#schedule();
       run();
+    } else if (lane.isFull && reject !== null) {
+      lane.shed += 1;
+      reject(overloadedError('too many requests are waiting already'));
+    } else {
+      lane.push({ queuedAt: nowMs, run, reject }, patience);
+      this.#onQueued();
     }
   }
 
   /** Resolves in a later slice, which then pays for what the caller does next. */
   yield(workClass: WorkClass): Promise<void> {
-    return new Promise((run) =>
-      this.#push(this.#lanes[workClass], { queuedAt: this.#clock.nowMs(), run, reject: null }),
-    );
+    return new Promise((run) => {
+      this.#lanes[workClass].push({ queuedAt: this.#clock.nowMs(), run, reject: null }, 'short');
+      this.#onQueued();
+    });
   }
 
   /** Like `yield`, for the rest of a job that has had its turn: it stays first in its class. */
   resume(workClass: WorkClass): Promise<void> {
-    const { jobs } = this.#lanes[workClass];
-    const resumed = this.yield(workClass);
-    const { queuedAt } = jobs.peekFront() as Job;
-    jobs.unshift({ ...(jobs.pop() as Job), queuedAt });
-    return resumed;
+    return new Promise((run) => {
+      this.#lanes[workClass].pushFirst(run, this.#clock.nowMs());
+      this.#onQueued();
+    });
   }
 
   /** Event streams share a slice of their own: they never end, so no class may wait behind them. */
@@ -152,8 +172,7 @@ export class WorkQueue {
 
   /** How long the oldest job of a class has waited; 0 if none waits. */
   delayMs(workClass: WorkClass): number {
-    const oldest = this.#lanes[workClass].jobs.peekFront();
-    return oldest === undefined ? 0 : this.#clock.nowMs() - oldest.queuedAt;
+    return this.#lanes[workClass].delayMs(this.#clock.nowMs());
   }
 
   /** The number of jobs that were rejected. */
@@ -161,9 +180,7 @@ export class WorkQueue {
     return this.#lanes[workClass].shed;
   }
 
-  #push(lane: Lane, job: Job): void {
-    if (lane.jobs.isEmpty()) lane.emptyAt = job.queuedAt;
-    lane.jobs.push(job);
+  #onQueued(): void {
     this.#size += 1;
     this.#schedule();
   }
@@ -174,48 +191,88 @@ export class WorkQueue {
   }
 
   #isOutranked(lane: Lane): boolean {
-    const { worker, request } = this.#lanes;
-    if (lane === worker) return false;
-    if (!worker.jobs.isEmpty()) return true;
-    return lane !== request && (!request.jobs.isEmpty() || this.#host.holdsSubmits());
+    for (const workClass of WORK_CLASSES) {
+      const other = this.#lanes[workClass];
+      if (other === lane) break;
+      if (!other.isEmpty) return true;
+    }
+    return lane === this.#lanes.submit && this.#host.holdsSubmits();
   }
 
   /** Each job has its own callback, so that the promises it settles count towards the slice. */
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    const turns = Math.min(this.#size, MAX_JOBS_PER_SLICE);
-    if (turns > 0) this.#clock.soon(this.#beginSlice);
-    for (let turn = 0; turn < turns; turn += 1) this.#clock.soon(this.#runNextJob);
+
+    // PERF: while connections keep arriving, the slice will be skipped, and needs no callbacks.
+    const expectsConnection = this.#isAccepting && this.#maySkipSlice();
+    this.#turns = expectsConnection ? 0 : Math.min(this.#size, MAX_JOBS_PER_SLICE);
+    if (this.#size > 0) this.#clock.soon(this.#beginSlice);
+    for (let turn = 0; turn < this.#turns; turn += 1) this.#clock.soon(this.#runNextJob);
     this.#clock.soon(this.#endSlice);
+  }
+
+  #isFleetRejoining(): boolean {
+    return this.#lanes.control.size >= MIN_REJOIN_JOBS;
+  }
+
+  #maySkipSlice(): boolean {
+    return this.#skippedSlices < MAX_ACCEPTS_IN_A_ROW && this.#acceptCredit > 0;
   }
 
   readonly #beginSlice = (): void => {
     const nowMs = this.#clock.nowMs();
-    const isAccepting = this.#hasAccepted && this.#skippedSlices < MAX_SKIPPED_SLICES;
-    this.#skippedSlices = isAccepting ? this.#skippedSlices + 1 : 0;
-    this.#sliceEndsAt = isAccepting ? nowMs : nowMs + SLICE_MS;
+    this.#isAccepting = this.#hasAccepted && this.#maySkipSlice();
+    const sliceMs = this.#isFleetRejoining() ? REJOIN_SLICE_MS : SLICE_MS;
+    this.#sliceEndsAt = this.#isAccepting ? nowMs : nowMs + sliceMs;
+
+    if (this.#isAccepting) {
+      this.#skippedSlices += 1;
+      this.#acceptCredit -= 1;
+    } else if (this.#turns > 0) {
+      this.#skippedSlices = 0;
+      this.#acceptCredit = Math.min(MAX_ACCEPT_CREDIT, this.#acceptCredit + ACCEPTS_PER_SLICE);
+    }
   };
 
   readonly #runNextJob = (): void => {
     const nowMs = this.#clock.nowMs();
     this.#charge(nowMs);
     if (!this.#hasTime(nowMs)) return;
+
+    const mayReject = this.#hasTime(nowMs + SLICE_MS / 2);
+    if (mayReject && this.#rejectOverdue(nowMs)) return;
+
     const lane = this.#nextLane(nowMs);
     if (lane === null) return;
-    const isShed = this.#mustShed(lane, nowMs);
-    const { queuedAt, run, reject } = lane.jobs.shift() as Job;
+    if (lane === this.#lanes.control) this.#controlJobsInARow += 1;
+    if (lane === this.#lanes.worker) this.#controlJobsInARow = 0;
+
+    const job = lane.takeNext();
+    this.#beginJob(this.#isOutranked(lane) ? lane.minShare : null, nowMs);
+    job.run();
+  };
+
+  /** Rejects one job. Returns false if no job should be rejected now. */
+  #rejectOverdue(nowMs: MonotonicTime): boolean {
+    const { request, submit } = this.#lanes;
+    const lane = request.hasOverdue(nowMs) ? request : submit;
+    const overdue = lane.takeOverdue(nowMs);
+    if (overdue === null) return false;
+
+    const { job, share } = overdue;
+    lane.shed += 1;
+    this.#beginJob(share, nowMs);
+    job.reject?.(overloadedError(`this one waited for ${Math.round(nowMs - job.queuedAt)} ms`));
+    return true;
+  }
+
+  #beginJob(payer: TimeShare | null, nowMs: MonotonicTime): void {
     this.#size -= 1;
     this.serveConsensus();
-    if (isShed) {
-      lane.shed += 1;
-      reject?.(overloadedError(nowMs - queuedAt));
-      return;
-    }
-    if (this.#isOutranked(lane)) this.#charged = lane;
+    this.#charged = payer;
     this.#chargedAt = nowMs;
-    run();
-  };
+  }
 
   readonly #endSlice = (): void => {
     const nowMs = this.#clock.nowMs();
@@ -224,44 +281,51 @@ export class WorkQueue {
     this.#hasAccepted = false;
     this.#sliceEndsAt = null;
     if (this.#size === 0) return;
-    if (this.#nextLane(nowMs) !== null) this.#schedule();
-    else
-      this.#shareTimer ??= this.#clock.after(this.#lanes.submit.entitledAt - nowMs + 1, () => {
-        this.#shareTimer = null;
-        this.wake();
-      });
+
+    const hasWork = this.#nextLane(nowMs) !== null || this.#lanes.submit.hasOverdue(nowMs);
+    if (hasWork) this.#schedule();
+    else this.#wakeForHeldSubmits(nowMs);
   };
 
+  #wakeForHeldSubmits(nowMs: MonotonicTime): void {
+    const untilShareMs = this.#lanes.submit.entitledAt - nowMs + 1;
+    this.#shareTimer ??= this.#clock.after(Math.min(untilShareMs, MAX_SLEEP_MS), () => {
+      this.#shareTimer = null;
+      this.wake();
+    });
+  }
+
   #nextLane(nowMs: MonotonicTime): Lane | null {
-    const { worker, request, submit } = this.#lanes;
+    const { control, worker, request, submit } = this.#lanes;
     if (this.#isDue(submit, nowMs)) return submit;
     if (this.#isDue(request, nowMs)) return request;
-    return worker.jobs.isEmpty() ? null : worker;
+
+    const isReportsTurn = control.isEmpty || this.#controlJobsInARow >= MAX_CONTROL_JOBS_IN_A_ROW;
+    if (isReportsTurn && !worker.isEmpty) return worker;
+    return control.isEmpty ? null : control;
   }
 
   #isDue(lane: Lane, nowMs: MonotonicTime): boolean {
-    if (lane.jobs.isEmpty()) return false;
-    return lane.entitledAt <= nowMs || !this.#isOutranked(lane) || this.#mustShed(lane, nowMs);
-  }
-
-  #mustShed({ jobs, emptyAt }: Lane, nowMs: MonotonicTime): boolean {
-    const { queuedAt, reject } = jobs.peekFront() as Job;
-    return reject !== null && nowMs - emptyAt > BURST_MS && nowMs - queuedAt > MAX_DELAY_MS;
+    if (lane.isEmpty) return false;
+    return lane.entitledAt <= nowMs || !this.#isOutranked(lane);
   }
 
   #charge(nowMs: MonotonicTime): void {
-    const lane = this.#charged;
-    if (lane === null) return;
+    const weight = this.#isFleetRejoining() ? REJOIN_SHARE_DIVISOR : 1;
+    this.#charged?.charge(this.#chargedAt, nowMs, weight);
     this.#charged = null;
-    const from = Math.max(lane.entitledAt, this.#chargedAt - SHARE_WINDOW_MS);
-    const share = lane === this.#lanes.submit ? MIN_SUBMIT_SHARE : MIN_SHARE;
-    lane.entitledAt = Math.min(from + (nowMs - this.#chargedAt) / share, nowMs + BURST_MS);
   }
 }
 
-const overloadedError = (waitedMs: number): QuorateError =>
-  new QuorateError(
+/** PERF: the error has no stack, because nobody reads the stack and capturing it is expensive. */
+function overloadedError(reason: string): QuorateError {
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
+  const error = new QuorateError(
     'overloaded',
-    `this manager gets more requests than it can handle, and this one waited for ${Math.round(waitedMs)} ms. It had no effect: send it again later`,
+    `this manager gets more requests than it can handle, and ${reason}. The request had no effect: send it again later`,
     MAX_DELAY_MS,
   );
+  Error.stackTraceLimit = stackTraceLimit;
+  return error;
+}

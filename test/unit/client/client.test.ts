@@ -912,3 +912,90 @@ t.test('a caller who gives up still cancels at managers that know no callerId', 
 
   t.equal(cluster.tasks.get('a')?.state, 'cancelled');
 });
+
+t.test(
+  'a waiting call asks only the followers who leads, and later if the cluster is busy',
+  async (t) => {
+    for (const [isBusy, idleMs, firstCheckMs] of [
+      [false, 0, 750],
+      [true, 0, 3000],
+      [true, 15_000, 750],
+    ] as const) {
+      const { clock, cluster, client } = setUp();
+      const response = { id: 'a' } as never;
+      cluster.intercept = ({ name }) =>
+        name === 'getTask' ? { kind: 'ok', response, ...(isBusy && { isBusy }) } : null;
+      await client.getTask('a');
+      await clock.advance(idleMs + 100);
+      cluster.calls.length = 0;
+      const listProbed = (): string[] =>
+        cluster.calls.filter(({ name }) => name === 'getLeader').map(({ address }) => address);
+
+      cluster.frozen.add('http://m1:1');
+      cluster.elect('http://m2:1');
+      const read = outcome(client.getTask('a'));
+      await clock.advance(firstCheckMs - 10);
+      t.same(listProbed(), []);
+
+      await clock.until(() => read.value !== null, 'the call moves to the new leader', 200);
+      t.same(listProbed(), ['http://m2:1', 'http://m3:1']);
+      await client.close();
+    }
+  },
+);
+
+t.test('the clients of a busy cluster do not flood its election with probes', async (t) => {
+  const { clock, cluster, client } = setUp();
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('overloaded') : null);
+  const submit = outcome(client.submit({ run }));
+  await clock.until(() => cluster.count('submitTasks') > 1, 'a rejection', 1000);
+
+  cluster.intercept = () => null;
+  cluster.kill('http://m1:1');
+  await clock.advance(1000);
+  t.ok(cluster.count('getLeader') <= 6, `${cluster.count('getLeader')} probes`);
+
+  cluster.elect('http://m2:1');
+  await clock.until(() => submit.value !== null, 'the submit succeeds', 2000);
+});
+
+t.test(
+  'a submit with a short timeout ends with a refusal, not with an unknown outcome',
+  async (t) => {
+    const clock = new ManualClock();
+    const cluster = new FakeCluster(clock);
+    const port = cluster.port();
+    const refusalMs = 600;
+    const call: typeof port.call = async (address, name, input, options) => {
+      if (name !== 'submitTasks') return port.call(address, name, input, options);
+      await new Promise<void>((resolve) =>
+        clock.after(Math.min(refusalMs, options.timeoutMs), resolve),
+      );
+      if (options.timeoutMs < refusalMs) return { kind: 'unreachable', sent: true, reason: 'late' };
+      return { kind: 'rejected', problem: problem('overloaded', 'busy', 500) };
+    };
+    const transport = { ...port, call };
+    const client = new QuorateClient({
+      managers: cluster.addresses,
+      transport,
+      clock,
+      requestTimeout: 1800,
+    });
+
+    const submit = outcome(client.submit({ run }));
+    await clock.until(() => submit.done, 'the submit gives up', 2000);
+
+    t.equal(submit.error?.code, 'overloaded');
+  },
+);
+
+t.test('a silent manager gets no new connection for each probe', async (t) => {
+  const { clock, cluster, client } = setUp({ requestTimeout: 4000 });
+  for (const address of cluster.addresses) cluster.frozen.add(address);
+
+  const read = outcome(client.getTask('a'));
+  await clock.until(() => read.done, 'the call gives up', 5000);
+
+  t.equal(cluster.count('getLeader'), 3);
+  t.match(read.error?.message, /not reached \(no response within 1000 ms\)/);
+});

@@ -268,7 +268,7 @@ export function workerHandlers(options: HandlersOptions) {
     renewLeases: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
       // Only a linearizable read proves that no lease was revoked before this request was sent.
-      await replica.read('worker');
+      await replica.read('control');
       const leadership = requireLeadership(replica);
       const node = requireOwnedNode(replica, params.id, caller);
       const renewable = body.attempts.filter((attempt) => {
@@ -305,7 +305,7 @@ export function workerHandlers(options: HandlersOptions) {
     watchAssignments: async ({ params, query }, context) => {
       requireOwnNode(context.caller, params.id);
       if (!replica.isLeader) throw replica.isStopping ? stoppingError() : replica.noLeader();
-      if (!replica.leadershipConfirmed) await replica.read('worker');
+      if (!replica.leadershipConfirmed) await replica.read('control');
       const leadership = requireLeadership(replica);
       if (leadership.watches.size >= config.limits.maxWorkers)
         throw new QuorateError(
@@ -330,7 +330,7 @@ async function resume(
 ): Promise<Outcome | null> {
   if (resumeSession(replica.state, command) === null) return null;
   // A deposed leader must not tell the worker which attempts to stop.
-  await replica.read('worker');
+  await replica.read('control');
   const leadership = requireLeadership(replica);
   const outcome = resumeSession(replica.state, command);
   if (outcome === null || !leadership.liveness.has(command.nodeId)) return null;

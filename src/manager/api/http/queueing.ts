@@ -1,26 +1,48 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify';
+import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
-import { type RouteName, routes } from '../../../protocol/routes.js';
+import { BUSY_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
+import type { Clock } from '../../../shared/clock.js';
+import { MAX_DELAY_MS, type Patience } from '../../shared/work-lane.js';
 import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { JsonBody, type OpenResponse } from './bodies.js';
+import { PatienceTracker } from './patience.js';
 import { getRouteName } from './replies.js';
 
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
-export function queueRequests(app: FastifyInstance, work: WorkQueue): void {
+export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Clock): void {
+  const tracker = new PatienceTracker();
   app.server.on('connection', () => work.onConnection());
+
   // One scrape at a time goes first, so that an overloaded manager can be observed. Further ones are
   // ordinary requests, or they could keep reports waiting.
   let isScraping = false;
   app.addHook('preValidation', (request, reply, done) => {
     let workClass = classify(request);
     if (request.routeOptions.url === '/metrics' && !isScraping && !reply.raw.destroyed) {
-      workClass = 'worker';
+      workClass = 'control';
       isScraping = true;
       reply.raw.once('close', () => {
         isScraping = false;
       });
     }
-    parseInTurn(work, workClass, request, reply.raw, done);
+
+    const queuedAt = clock.nowMs();
+    const onTurn = (error?: Error): void => {
+      const nowMs = clock.nowMs();
+      const isRejected = error instanceof QuorateError && error.code === 'overloaded';
+      if (isRejected) tracker.onRejected(request.raw, nowMs);
+      if (nowMs - queuedAt > MAX_DELAY_MS) reply.header(BUSY_HEADER, '1');
+      done(error);
+    };
+    parseInTurn(
+      work,
+      workClass,
+      request,
+      reply.raw,
+      onTurn,
+      tracker.classify(request.raw, queuedAt),
+    );
   });
 }
 
@@ -31,8 +53,11 @@ export function parseInTurn(
   request: { body: unknown },
   response: OpenResponse,
   done: (error?: Error) => void,
+  patience: Patience = 'short',
 ): void {
+  let isWaiting = true;
   const run = (): void => {
+    isWaiting = false;
     // The caller has given up.
     if (response.destroyed) return;
     const { body } = request;
@@ -53,11 +78,22 @@ export function parseInTurn(
     }
     done();
   };
-  if (workClass !== null) work.add(workClass, run, workClass === 'worker' ? null : done);
-  else {
+  const reject = (error: Error): void => {
+    if (!response.destroyed) done(error);
+  };
+
+  const mayBeShed = workClass === 'request' || workClass === 'submit';
+  if (workClass === null) {
     work.serveConsensus();
     run();
-  }
+  } else work.add(workClass, run, mayBeShed ? reject : null, patience);
+
+  // If the caller hangs up, its body no longer counts against the budget for bodies. So the job
+  // that stays in the queue must not keep the body in memory.
+  if (isWaiting)
+    response.once('close', () => {
+      if (isWaiting) request.body = undefined;
+    });
 }
 
 /**

@@ -147,7 +147,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   admitRequests(app, authorizer);
   limitBodies(app, bodies);
   registerBodies(app, bodies.parsed);
-  queueRequests(app, options.work);
+  queueRequests(app, options.work, clock);
   registerRoutes(app, {
     handlers,
     replies,

@@ -62,7 +62,7 @@ export interface GatewayOptions {
 
 /** The pause before workers are notified, so that the phases of an election make one message. */
 const NOTIFY_MS = 10;
-/** Connections notified of a new leader at once. The next batch waits behind their calls. */
+/** Connections notified of a new leader at once. The next batch waits behind their registrations. */
 const NOTIFY_BATCH_SIZE = 200;
 /** Workers invited or registering. More would block the event loop; fewer cost round trips. */
 export const MAX_INVITED = 1024;
@@ -114,6 +114,8 @@ export interface AcceptedConnection {
   /** Calls `onHandled` when the message is no longer needed: for a call, after its response. */
   onMessage(text: string, onHandled?: () => void): void;
   closed(): void;
+  /** Whether the worker has been registered before, but gets no assignments from this leader yet. */
+  isRejoining(): boolean;
 }
 
 /** The manager's end of worker connections. A new leader invites workers to register in batches. */
@@ -176,6 +178,8 @@ export class WorkerGateway {
         if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
       },
       closed: () => this.#onClose(connection),
+      isRejoining: () =>
+        this.#leader.ready && connection.node !== null && connection.streams.size === 0,
     };
   }
 
@@ -248,7 +252,7 @@ export class WorkerGateway {
     }
     if (notified < NOTIFY_BATCH_SIZE) return;
     this.#notifying = true;
-    void this.#options.work.yield('worker').then(() => {
+    void this.#options.work.yield('control').then(() => {
       this.#notifying = false;
       this.#notifyBatch();
     });

@@ -1,7 +1,7 @@
 import { errorToProblem } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
+import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { MIN_SCANNED_LENGTH } from '../http/bodies.js';
 import { MIN_COUNTED_BYTES, ParseBudget, scanJson } from '../http/parse-budget.js';
 import type { AcceptedConnection } from './gateway.js';
@@ -11,6 +11,8 @@ const MIN_BUDGET_BYTES = 40 << 20;
 const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
 /** Heartbeats and hellos never wait, so that a busy manager is not taken for a dead one. */
 const KEEPALIVE_PREFIX = /^\{\s*"(heartbeat|hello)"/;
+/** An exclusive attempt is killed if its renewal is late, so a renewal may overtake reports. */
+const RENEWAL_PREFIX = /^\{"id":\d+,"call":"renewLeases"/;
 const MAX_KEEPALIVE_BYTES = 2048;
 /** A connection is not read while this many of its messages wait. */
 const MAX_QUEUED_MESSAGES = 16;
@@ -27,9 +29,14 @@ export function createInbox(
   budget: ParseBudget,
 ): (data: Buffer) => void {
   let queued = 0;
+  let workClass: WorkClass = 'worker';
   const enqueue = (data: Buffer, onHandled?: () => void): void => {
+    // The class changes only while no message is waiting, so that messages keep their order.
+    if (queued === 0) workClass = connection.isRejoining() ? 'control' : 'worker';
+    const isRenewal = RENEWAL_PREFIX.test(data.toString('latin1', 0, 48));
+
     if (++queued === MAX_QUEUED_MESSAGES) socket.pause?.();
-    work.add('worker', () => {
+    work.add(isRenewal ? 'control' : workClass, () => {
       if (queued-- === MAX_QUEUED_MESSAGES) socket.resume?.();
       connection.onMessage(data.toString(), onHandled);
     });

@@ -1,12 +1,24 @@
+import { EventEmitter } from 'node:events';
 import { setImmediate as nextIteration } from 'node:timers/promises';
+import { Client } from 'undici';
+import { createHttpTransport } from '../../../../src/client/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
+import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
 import {
   BURST_MS,
   MAX_DELAY_MS,
+  MAX_LONG_DELAY_MS,
+  MAX_WAITING_JOBS,
+  type Patience,
+} from '../../../../src/manager/shared/work-lane.js';
+import {
+  REJOIN_SLICE_MS,
   SLICE_MS,
   type WorkClass,
   WorkQueue,
 } from '../../../../src/manager/shared/work-queue.js';
+import { QuorateError } from '../../../../src/protocol/errors.js';
+import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../../src/protocol/routes.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import t from '../../../exact-tap.js';
 import { ManualClock, settle } from '../../../manual-clock.js';
@@ -96,14 +108,146 @@ t.test('a burst is absorbed, a standing queue is shed, and workers never are', a
   t.equal(work.delayMs('submit'), 0);
 });
 
-t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
-  const { work, ran, add } = setUp();
-  add('worker', 10_000);
-  for (let iteration = 0; iteration < 100; iteration += 1) {
-    work.onConnection();
+t.test('workers that rejoin go first, but reports keep their share', async (t) => {
+  const { ran, add, until, count } = setUp();
+  add('worker', 2000);
+  add('control', 2000);
+  await until(() => ran.length >= 1800);
+  t.ok(count('worker') >= 225 && count('worker') <= 240, `reports: ${count('worker')}`);
+
+  const before = ran.length;
+  await nextIteration();
+  t.equal(ran.length - before, REJOIN_SLICE_MS, 'slices are longer meanwhile');
+});
+
+t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
+  for (const patience of ['short', 'long', 'insistent'] as const) {
+    const { work, spend, add, until, count } = setUp();
+    add('worker', 1000);
+    const takeTime = (): void => spend(1);
+    for (let index = 0; index < 2000; index += 1) work.add('submit', takeTime, takeTime, patience);
+    spend(MAX_LONG_DELAY_MS + 1);
+
+    await until(() => count('worker') === 1000);
+
+    const shed = work.shed('submit');
+    t.ok(shed > 0 && shed < 300, `${shed} rejections in the queue ${patience}`);
+  }
+});
+
+t.test('rejections cannot fill the slices of a leader that is busy between slices', async (t) => {
+  const { work, spend, add, count } = setUp();
+  add('worker', 500);
+  const takeTime = (): void => spend(1);
+  for (let index = 0; index < 1000; index += 1) work.add('submit', takeTime, takeTime);
+  spend(BURST_MS);
+
+  for (let iteration = 0; iteration < 50; iteration += 1) {
+    spend(60);
     await nextIteration();
   }
-  t.ok(ran.length > SLICE_MS && ran.length < 10 * SLICE_MS, `${ran.length} ran`);
+
+  t.ok(count('worker') > 100, `${count('worker')} reports`);
+});
+
+t.test('in a flood, each caller gets a response within its own time', async (t) => {
+  const { clock, work, spend, until } = setUp();
+  const submit = (patience: Patience, count: number) => {
+    const queuedAt = clock.nowMs();
+    const seen = { ran: 0, rejected: 0, longestMs: 0 };
+    const end = (outcome: 'ran' | 'rejected', ms: number) => (): void => {
+      seen[outcome] += 1;
+      seen.longestMs = clock.nowMs() - queuedAt;
+      spend(ms);
+    };
+    for (let index = 0; index < count; index += 1)
+      work.add('submit', end('ran', 5), end('rejected', 0.5), patience);
+    return seen;
+  };
+  const flood = submit('insistent', 5000);
+  await until(() => flood.rejected > 0);
+
+  const [short, long] = [submit('short', 100), submit('long', 100)];
+  await until(() => long.ran + long.rejected === 100);
+
+  t.equal(long.rejected, 0, 'patient callers wait, and are served');
+  t.ok(short.ran > 20 && short.ran + short.rejected === 100, 'hurried callers have their turns');
+  t.ok(short.longestMs < MAX_DELAY_MS + 100, `the rest is refused after ${short.longestMs} ms`);
+});
+
+t.test('waiting requests take bounded memory', async (t) => {
+  const { work, rejected, add } = setUp();
+  add('worker', SLICE_MS);
+  const request = { body: 'large' as unknown };
+  const response = Object.assign(new EventEmitter(), { destroyed: false });
+  parseInTurn(work, 'submit', request, response, () => t.fail('nobody waits for the response'));
+
+  response.destroyed = true;
+  response.emit('close');
+  t.equal(request.body, undefined, 'a request whose caller has hung up keeps no body');
+
+  add('submit', MAX_WAITING_JOBS, 0);
+  t.same(rejected, ['overloaded'], 'a full lane rejects at once');
+});
+
+t.test('over HTTP, the timeout and the conduct of a caller decide how long it waits', async (t) => {
+  const { clock, work, spend } = setUp();
+  const error = new QuorateError('overloaded', 'as the test wants it');
+  const added = t.capture(work, 'add', (_class, _run, reject) => reject?.(error));
+  const { server, base } = await serve({}, { work, clock });
+  const connection = new Client(base);
+  t.teardown(() => connection.close().then(() => server.close(0)));
+  const classify = async (headers = {}): Promise<unknown> => {
+    await (await connection.request({ method: 'GET', path: '/v1/nodes', headers })).body.dump();
+    return added()[0]?.args[3];
+  };
+
+  t.equal(await classify(), 'short');
+  spend(MAX_DELAY_MS);
+  t.equal(await classify(), 'short', 'after the pause that the rejection has asked for');
+  t.equal(await classify(), 'insistent', 'without that pause');
+  t.equal(await classify({ [TIMEOUT_HEADER]: '2000' }), 'short');
+  t.equal(await classify({ [TIMEOUT_HEADER]: 'soon' }), 'short');
+  t.equal(await classify({ [TIMEOUT_HEADER]: '5000' }), 'long');
+  t.equal(await classify({ [TIMEOUT_HEADER]: '5000', [FORWARDED_HEADER]: '1' }), 'short');
+});
+
+t.test('the client announces its timeout, and learns that the manager is busy', async (t) => {
+  const { clock, work, spend } = setUp();
+  const waitsMs = [0, MAX_DELAY_MS + 1];
+  const added = t.capture(work, 'add', (_class, run) => {
+    spend(waitsMs.shift() ?? 0);
+    run();
+  });
+  const { server, base } = await serve({}, { work, clock });
+  const transport = createHttpTransport({ clock });
+  t.teardown(() => transport.close().then(() => server.close(0)));
+  const call = (timeoutMs: number) =>
+    transport.call(base, 'listNodes', { params: {}, query: {}, body: null }, { timeoutMs });
+
+  t.notOk('isBusy' in (await call(1000)));
+  t.match(await call(5000), { kind: 'ok', isBusy: true });
+  t.same(
+    added().map(({ args }) => args[3]),
+    ['short', 'long'],
+  );
+});
+
+t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
+  const { work, ran, add } = setUp();
+  add('worker', 1500);
+  const countSlices = async (connections: number): Promise<number> => {
+    const before = ran.length;
+    for (let iteration = 0; iteration < connections; iteration += 1) {
+      work.onConnection();
+      await nextIteration();
+    }
+    return (ran.length - before) / SLICE_MS;
+  };
+
+  t.equal(await countSlices(1000), 3, 'a crowd is accepted quickly');
+  await countSlices(4000);
+  t.equal(await countSlices(330), 10, 'endless connections leave more time to the jobs');
 });
 
 t.test('over HTTP, a shed submit gets 429 unparsed, and other requests overtake it', async (t) => {
@@ -160,7 +304,7 @@ t.test('only one scrape at a time goes before other requests', async (t) => {
     await Promise.all(responses);
     t.same(
       added().map(({ args }) => args[0]),
-      ['worker', 'request', 'request'],
+      ['control', 'request', 'request'],
       round,
     );
   }

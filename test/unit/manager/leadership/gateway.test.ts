@@ -6,6 +6,7 @@ import {
   MAX_INVITED,
   WorkerGateway,
 } from '../../../../src/manager/api/workers/gateway.js';
+import { createInbox, createMessageBudget } from '../../../../src/manager/api/workers/inbox.js';
 import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
 import { WorkQueue } from '../../../../src/manager/shared/work-queue.js';
@@ -85,6 +86,35 @@ const register = {
 };
 
 const FLEET = 3 * MAX_INVITED;
+
+t.test('the calls of a worker go first only while it rejoins, and keep their order', async (t) => {
+  const { clock, leading, connect } = setUp({ watchAssignments: () => new Promise(() => {}) });
+  leading.word = { term: 4, address: 'http://a:1', ready: true };
+  await clock.advance(20);
+  const { line, say } = connect();
+  const work = new WorkQueue(clock);
+  const jobs: (() => void)[] = [];
+  const added = t.capture(work, 'add', (_class, run) => void jobs.push(run));
+  const receive = createInbox(line, { send() {} }, work, createMessageBudget());
+  const classify = (message: object = { stop: 9 }): unknown => {
+    receive(Buffer.from(JSON.stringify(message)));
+    return added()[0]?.args[0];
+  };
+  const runJobs = (): void => {
+    for (const run of jobs.splice(0)) run();
+  };
+
+  t.equal(classify(), 'worker', 'a new worker must not overtake the reports of its predecessor');
+  say({ hello: true, node: 'n' });
+  t.equal(classify(), 'worker', 'an earlier message is still waiting');
+  runJobs();
+
+  const input = { params: { id: 'n' }, query: { session: 1 }, body: null };
+  t.equal(classify({ id: 1, call: 'watchAssignments', input }), 'control');
+  runJobs();
+  t.equal(classify(), 'worker', 'the worker is back');
+  t.equal(classify({ id: 2 ** 48, call: 'renewLeases' }), 'control', 'a renewal may overtake');
+});
 
 t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
   let most = 0;

@@ -1,0 +1,35 @@
+import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
+import type { MonotonicTime } from '../../../model/time.js';
+import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../protocol/routes.js';
+import { MAX_DELAY_MS, MAX_LONG_DELAY_MS, type Patience } from '../../shared/work-lane.js';
+
+/** After the longest wait, such a timeout leaves a second for the commit and the response. */
+const MIN_LONG_TIMEOUT_MS = MAX_LONG_DELAY_MS + 1000;
+/** A rejection asks for a pause of MAX_DELAY_MS. A caller that is back sooner has ignored that. */
+const MIN_PAUSE_MS = 0.9 * MAX_DELAY_MS;
+/** A connection stays insistent for this long after its latest rejection. */
+const INSISTENT_MS = 60_000;
+
+/** Decides how long a request may wait at an overloaded manager (see work-lane.ts). */
+export class PatienceTracker {
+  readonly #rejections = new WeakMap<Socket, { readonly at: MonotonicTime; isIgnored: boolean }>();
+
+  onRejected({ socket }: IncomingMessage, nowMs: MonotonicTime): void {
+    this.#rejections.set(socket, { at: nowMs, isIgnored: false });
+  }
+
+  classify({ headers, socket }: IncomingMessage, nowMs: MonotonicTime): Patience {
+    // The timeout and the connection of a forwarded request are the follower's, and say nothing
+    // about the original caller.
+    if (headers[FORWARDED_HEADER] === '1') return 'short';
+
+    const timeout = headers[TIMEOUT_HEADER];
+    if (timeout !== undefined) return Number(timeout) >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
+
+    const rejection = this.#rejections.get(socket);
+    if (rejection === undefined || nowMs - rejection.at > INSISTENT_MS) return 'short';
+    rejection.isIgnored ||= nowMs - rejection.at < MIN_PAUSE_MS;
+    return rejection.isIgnored ? 'insistent' : 'short';
+  }
+}

@@ -1,0 +1,181 @@
+/*
+ * The waiting jobs of one class of the work queue. Suppose that a manager gets five times as many
+ * submits as it can handle. A rejection costs almost half as much as a whole task, so if the
+ * manager rejected the excess, it would have no time left for tasks. A request that waits costs no
+ * time, and keeps its connection from sending the next request. But a request must not wait until
+ * its caller gives up, because that caller would not know whether the request was carried out.
+ *
+ * So a lane has one queue for each kind of caller, and the queues take turns:
+ *
+ * - `short`: The caller has a short or unknown timeout. Its job is overdue after 500 ms.
+ * - `long`: The caller has announced a long timeout. Its job is overdue after 3.5 s.
+ * - `insistent`: The caller ignores Retry-After, so a rejection would only bring its next request
+ *   sooner. Its job is also overdue after 3.5 s.
+ *
+ * A lane that has not been empty for 2 s is overloaded, and rejects overdue jobs. Measuring the
+ * delay tells a burst from an overload on a machine of any speed, which a length would not do.
+ *
+ * - Each queue may spend only a fixed share of the time on rejections. Once that share is used up,
+ *   overdue jobs stay in the queue, and run if their turn comes.
+ * - A flood in one queue takes neither the turns nor the rejections of another queue.
+ *
+ * Source: CoDel (RFC 8289), for judging a queue by its delay. We do not use CoDel's control law.
+ * Reasons: docs/decisions/failover.md#shedding.
+ */
+
+import Denque from 'denque';
+import type { MonotonicTime } from '../../model/time.js';
+import type { QuorateError } from '../../protocol/errors.js';
+
+export type Patience = 'short' | 'long' | 'insistent';
+
+/** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
+export const BURST_MS = 2000;
+/** A job in the queue `short` is overdue after this time. */
+export const MAX_DELAY_MS = 500;
+/** A job in the other queues is overdue after this time. */
+export const MAX_LONG_DELAY_MS = 3500;
+/**
+ * Bounds the memory of a lane. The limit on connections is not enough, because a caller can
+ * pipeline its requests, or hang up and leave a request behind.
+ */
+export const MAX_WAITING_JOBS = 20_000;
+/** The period over which a share of the time is averaged. */
+const SHARE_WINDOW_MS = 500;
+
+export interface Job {
+  readonly queuedAt: MonotonicTime;
+  readonly run: () => void;
+  readonly reject: ((error: QuorateError) => void) | null;
+}
+
+/** A fraction of the manager's time. With a tenth, 1 ms of work uses up the share for 10 ms. */
+export class TimeShare {
+  availableAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  readonly #fraction: number;
+
+  constructor(fraction: number) {
+    this.#fraction = fraction;
+  }
+
+  /** The time between the two points counts `weight` times. */
+  charge(startedAt: MonotonicTime, endedAt: MonotonicTime, weight: number): void {
+    const from = Math.max(this.availableAt, startedAt - SHARE_WINDOW_MS);
+    const usedUpMs = (weight * (endedAt - startedAt)) / this.#fraction;
+    this.availableAt = Math.min(from + usedUpMs, endedAt + BURST_MS);
+  }
+}
+
+interface Queue {
+  readonly jobs: Denque<Job>;
+  readonly maxDelayMs: number;
+  readonly rejections: TimeShare;
+}
+
+export class Lane {
+  /** The share of the time that the lane gets even while more important work waits, if any. */
+  readonly minShare: TimeShare | null;
+  /** The number of jobs that were rejected. */
+  shed = 0;
+  readonly #byPatience: Record<Patience, Queue> = {
+    short: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
+    long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
+    insistent: {
+      jobs: new Denque(),
+      maxDelayMs: MAX_LONG_DELAY_MS,
+      rejections: new TimeShare(0.02),
+    },
+  };
+  readonly #queues = Object.values(this.#byPatience);
+  /** The rest of jobs that have had their turn. They run before all queues, the newest first. */
+  readonly #resumed: Job[] = [];
+  /** The index of the queue that has had the latest turn. */
+  #turn = 0;
+  #size = 0;
+  /** When the lane was last empty. */
+  #emptyAt: MonotonicTime = 0;
+
+  constructor(minShare: number | null) {
+    this.minShare = minShare === null ? null : new TimeShare(minShare);
+  }
+
+  /** From this time on, the lane's minimum share lets it run before more important work. */
+  get entitledAt(): MonotonicTime {
+    return this.minShare?.availableAt ?? Number.POSITIVE_INFINITY;
+  }
+
+  get size(): number {
+    return this.#size;
+  }
+
+  get isEmpty(): boolean {
+    return this.#size === 0;
+  }
+
+  get isFull(): boolean {
+    return this.#size >= MAX_WAITING_JOBS;
+  }
+
+  push(job: Job, patience: Patience): void {
+    this.#byPatience[patience].jobs.push(job);
+    this.#onQueued(job.queuedAt);
+  }
+
+  pushFirst(run: () => void, nowMs: MonotonicTime): void {
+    this.#resumed.push({ queuedAt: nowMs, run, reject: null });
+    this.#onQueued(nowMs);
+  }
+
+  /** Removes the job whose turn it is. The lane must not be empty. */
+  takeNext(): Job {
+    if (this.isEmpty) throw new Error('an empty lane has no next job');
+
+    let job = this.#resumed.pop();
+    while (job === undefined) {
+      this.#turn = (this.#turn + 1) % this.#queues.length;
+      job = this.#queues[this.#turn]?.jobs.shift();
+    }
+    this.#size -= 1;
+    return job;
+  }
+
+  /** Whether a job should be rejected now. */
+  hasOverdue(nowMs: MonotonicTime): boolean {
+    return this.#findOverdue(nowMs) !== null;
+  }
+
+  /** Removes a job that should be rejected now. `share` must be charged for the rejection. */
+  takeOverdue(nowMs: MonotonicTime): { job: Job; share: TimeShare } | null {
+    const queue = this.#findOverdue(nowMs);
+    const job = queue?.jobs.shift();
+    if (queue === null || job === undefined) return null;
+
+    this.#size -= 1;
+    return { job, share: queue.rejections };
+  }
+
+  /** How long the oldest job has waited, or 0 if the lane is empty. */
+  delayMs(nowMs: MonotonicTime): number {
+    let oldestAt = this.#resumed[0]?.queuedAt ?? nowMs;
+    for (const { jobs } of this.#queues)
+      oldestAt = Math.min(oldestAt, jobs.peekFront()?.queuedAt ?? nowMs);
+    return nowMs - oldestAt;
+  }
+
+  #onQueued(nowMs: MonotonicTime): void {
+    if (this.isEmpty) this.#emptyAt = nowMs;
+    this.#size += 1;
+  }
+
+  #findOverdue(nowMs: MonotonicTime): Queue | null {
+    const isOverloaded = !this.isEmpty && nowMs - this.#emptyAt > BURST_MS;
+    if (!isOverloaded) return null;
+
+    for (const queue of this.#queues) {
+      const oldest = queue.jobs.peekFront();
+      const isOverdue = oldest?.reject != null && nowMs - oldest.queuedAt > queue.maxDelayMs;
+      if (isOverdue && queue.rejections.availableAt <= nowMs) return queue;
+    }
+    return null;
+  }
+}

@@ -4,6 +4,7 @@
  * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
  * idle,deaths,silence,tasks,tls,machines] [--manager-cpu 0.25] [--write]`. `--manager-cpu` holds each
  * manager to that share of a core. The run fails on an unwanted election, a lost node or a failed task.
+ * If nodes were lost after the workers' own process had stalled, the run reports that stall instead.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -18,7 +19,7 @@ import {
   writeResult,
 } from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
-import { Fleet, type FleetCluster, WATCHED } from './support/fleet.js';
+import { Fleet, type FleetCluster, MAX_STALL_MS, WATCHED } from './support/fleet.js';
 import type { LongPass } from './support/long-passes.js';
 import { QuorateProcesses } from './support/quorate.js';
 
@@ -71,7 +72,14 @@ const started = async (): Promise<Fleet> =>
 /** Notes lost nodes and elections that the bench did not cause. */
 async function noteHarm(fleet: Fleet, name: string, killed: number): Promise<void> {
   const { lost, leaderships } = await fleet.count();
-  noteZero(`${name}: healthy nodes that were declared lost`, lost);
+  const stallMs = fleet.longestStallMs();
+  note(`${name}: the longest stall of the workers' process`, `${number(stallMs)} ms`);
+
+  const what = `${name}: healthy nodes that were declared lost`;
+  const isGeneratorAtFault = lost > 0 && stallMs > MAX_STALL_MS;
+  if (isGeneratorAtFault)
+    note(what, `NOT JUDGED: ${lost} were lost, but the workers' process stalled past their leases`);
+  else noteZero(what, lost);
   noteZero(`${name}: leaderships lost without a kill`, leaderships - 1 - killed);
 }
 

@@ -3,11 +3,12 @@
  * `make bench NAME=overload` builds that.
  *
  *   node dist/bench/overload.js [--base CLONE] [--workers 1000] [--slots 10] [--array 100]
- *     [--seconds 15] [--loads 0.5,1,2,3,5] [--manager-cpu 0.25|none]
+ *     [--seconds 10] [--windows 4] [--loads 0.5,1,2,3,5] [--manager-cpu 0.25|none]
  *
  * Loads are multiples of what this build carries. They are open: submits arrive by the clock,
  * whatever became of earlier ones. Managers are held to a share of a core, so that the same machine
- * can offer five times their capacity.
+ * can offer five times their capacity. Under overload, tasks complete in waves, so each load is
+ * measured over several consecutive windows. bench/crowd.ts has a flood of single submits.
  */
 import { writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -15,7 +16,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { Agent } from 'undici';
 import { packageRoot } from '../test/support/package-root.js';
-import { number, printTable, progress, writeResult } from '../test/support/report.js';
+import {
+  number,
+  printTable,
+  progress,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from '../test/support/report.js';
 import { limitCpu } from './support/cpu-limit.js';
 import { plotLines } from './support/plot.js';
 import { script } from './support/sides.js';
@@ -26,7 +35,8 @@ const { values } = parseArgs({
     workers: { type: 'string', default: '1000' },
     slots: { type: 'string', default: '10' },
     array: { type: 'string', default: '100' },
-    seconds: { type: 'string', default: '15' },
+    seconds: { type: 'string', default: '10' },
+    windows: { type: 'string', default: '4' },
     loads: { type: 'string', default: '0.5,1,2,3,5' },
     'manager-cpu': { type: 'string', default: '0.25' },
   },
@@ -35,6 +45,7 @@ const workers = Number(values.workers);
 const slots = Number(values.slots);
 const array = Number(values.array);
 const windowMs = Number(values.seconds) * 1000;
+const windows = Number(values.windows);
 const loads = values.loads.split(',').map(Number);
 const managerCpu = values['manager-cpu'] === 'none' ? null : Number(values['manager-cpu']);
 const BODY = JSON.stringify(
@@ -49,6 +60,8 @@ interface Point {
   readonly offered: number;
   readonly accepted: number;
   readonly completed: number;
+  /** The same rate in each window. */
+  readonly completedByWindow: Series;
   readonly elections: number;
   readonly nodesLost: number;
 }
@@ -105,13 +118,22 @@ async function startCluster(root: string) {
   async function measure(offered: number): Promise<Point> {
     const before = await fleet.count();
     const first = await observe(windowMs / 4);
-    const last = await observe(windowMs);
+
+    const rates: number[] = [];
+    let last = first;
+    while (rates.length < windows) {
+      const next = await observe(windowMs);
+      rates.push((1000 * (next.completed - last.completed)) / (next.at - last.at));
+      last = next;
+    }
+
     const after = await fleet.count();
     const seconds = (last.at - first.at) / 1000;
     return {
       offered,
       accepted: (last.accepted - first.accepted) / seconds,
       completed: (last.completed - first.completed) / seconds,
+      completedByWindow: series(rates),
       elections: after.leaderships - before.leaderships,
       nodesLost: after.lost - before.lost,
     };
@@ -183,11 +205,12 @@ for (const { name, root } of builds) {
 
 printTable(
   `Tasks per second, ${workers} workers`,
-  ['build', 'offered', 'accepted', 'completed', 'elections', 'nodes lost'],
+  ['build', 'offered', 'accepted', 'completed', 'by window', 'elections', 'nodes lost'],
   curves.flatMap(({ name, points }) =>
-    points.map(({ offered, accepted, completed, elections, nodesLost }) => [
+    points.map(({ offered, accepted, completed, completedByWindow, elections, nodesLost }) => [
       name,
       ...[offered, accepted, completed].map(number),
+      spread(completedByWindow),
       ...[elections, nodesLost].map(String),
     ]),
   ),
@@ -196,7 +219,7 @@ for (const { name, shareOfPeak } of curves)
   process.stdout.write(
     `${name}: ${number(shareOfPeak)} of its peak at ${loads.at(-1)} times the load (goal: ${GOAL})\n`,
   );
-writeResult('overload', { workers, slots, array, managerCpu, windowMs, loads, curves });
+writeResult('overload', { workers, slots, array, managerCpu, windowMs, windows, loads, curves });
 writeFileSync(
   join(packageRoot(), 'bench/results/overload.svg'),
   plotLines(

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
 import { createTrust } from '../../src/client/trust.js';
+import { DEFAULT_TIMING } from '../../src/manager/shared/config.js';
 import { bearer } from '../../src/protocol/token.js';
 import { cpuMs } from '../../test/support/cpu-time.js';
 import { Remote, temporary } from '../../test/support/processes.js';
@@ -36,6 +37,18 @@ const MAX_WORKERS = 5000;
 const PATIENCE_MS = 480_000;
 const LOOK_MS = 250;
 
+/** If the process of the workers stalls for longer, the managers are right to declare nodes lost. */
+export const MAX_STALL_MS = DEFAULT_TIMING.leaseMs - DEFAULT_TIMING.workerHeartbeatMs;
+
+/** The longest pass of the event loop in processes of workers that were started with WATCHED. */
+export function findLongestStallMs(generators: readonly Remote<FleetCommand, number>[]): number {
+  return generators
+    .flatMap(({ started }) =>
+      longPasses(process.env['LONG_PASSES'] as string, started.child.pid ?? 0),
+    )
+    .reduce((longest, { ms }) => Math.max(longest, ms), 0);
+}
+
 export class Fleet {
   readonly cluster: FleetCluster;
   workers = 0;
@@ -56,6 +69,7 @@ export class Fleet {
     const starts: Promise<number>[] = [];
     for (let at = 0; at < processes; at += 1) {
       const load = new Remote<FleetCommand, number>(process.execPath, [
+        ...WATCHED,
         '--max-semi-space-size=64',
         `${import.meta.dirname}/fleet-load.js`,
       ]);
@@ -116,6 +130,11 @@ export class Fleet {
           `after the leader's death ${Math.max(...connected)} of ${this.workers} workers came to the next one`,
         );
     }
+  }
+
+  /** The longest time for which a process of workers could send no heartbeat. */
+  longestStallMs(): number {
+    return findLongestStallMs(this.#loads);
   }
 
   async leaderId(): Promise<number> {

@@ -1,0 +1,109 @@
+/** Three managers of any build on one core, with their workers on another core. */
+import { execFileSync } from 'node:child_process';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Agent } from 'undici';
+import { Remote } from '../../../test/support/processes.js';
+import { limitCpu } from '../cpu-limit.js';
+import { findLongestStallMs, WATCHED } from '../fleet.js';
+import type { FleetCommand } from '../fleet-load.js';
+import { script } from '../sides.js';
+
+const MANAGER_CORE = 0;
+const LOAD_CORE = 1;
+export const POLL_MS = 500;
+
+export type CrowdCluster = Awaited<ReturnType<typeof startCluster>>;
+
+function pinToCore(pid: number, core: number): void {
+  execFileSync('taskset', ['--all-tasks', '--pid', '--cpu-list', String(core), String(pid)]);
+}
+
+/** The cluster runs until this process exits. `fleet.script` is a program like fleet-load.ts. */
+export async function startCluster(
+  root: string,
+  fleet: { readonly script: string; readonly workers: number; readonly slots: number },
+) {
+  const { QuorateProcesses }: typeof import('../quorate.js') = await import(
+    script(root, 'quorate.js')
+  );
+  const { QuorateClient }: typeof import('../../../src/client/index.js') = await import(
+    join(root, 'dist/lib/client.js')
+  );
+
+  const processes = await QuorateProcesses.start({ managers: 3 });
+  const managers = [...processes.addresses];
+  const pids = [1, 2, 3].map((id) => processes.pid(id));
+  for (const pid of pids) pinToCore(pid, MANAGER_CORE);
+  pinToCore(process.pid, LOAD_CORE);
+
+  const generator = new Remote<FleetCommand, number>(process.execPath, [
+    ...WATCHED,
+    '--max-semi-space-size=64',
+    fleet.script,
+  ]);
+  await generator.ask({
+    managers,
+    token: null,
+    name: 'worker',
+    workers: fleet.workers,
+    slots: fleet.slots,
+  });
+
+  const leader = await processes.leader();
+  const agent = new Agent({ connections: 1 });
+  let living = managers;
+
+  async function scrape(origin: string): Promise<string> {
+    const { body } = await agent.request({ origin, method: 'GET', path: '/metrics' });
+    return body.text();
+  }
+
+  /** Reads the highest value of each metric among the living managers. */
+  async function read() {
+    const pages = await Promise.all(living.map(scrape));
+    const highest = (name: string): number =>
+      Math.max(
+        ...pages.map((page) => Number.parseFloat(page.split(`\nquorate_${name} `)[1] ?? '0')),
+      );
+    return {
+      at: performance.now(),
+      completed: highest('tasks{state="succeeded"}'),
+      connected: highest('nodes_connected'),
+      lost: highest('nodes_lost_total'),
+    };
+  }
+
+  return {
+    leaderAddress: leader.address,
+    read,
+    createClient: (requestTimeout: string) => new QuorateClient({ managers, requestTimeout }),
+    longestStallMs: () => findLongestStallMs([generator]),
+
+    limitCpu(cores: number): void {
+      for (const pid of pids) limitCpu(pid, cores);
+    },
+
+    /** Lets V8 compile the hot paths. */
+    async warmUp(tasks: number): Promise<void> {
+      while ((await read()).completed < tasks) await sleep(POLL_MS);
+    },
+
+    /** Resolves with the completed tasks per second. */
+    async measureRate(ms: number): Promise<number> {
+      const first = await read();
+      await sleep(ms);
+      const last = await read();
+      return (1000 * (last.completed - first.completed)) / (last.at - first.at);
+    },
+
+    /** Resolves with the last metrics before the kill. */
+    async killLeader() {
+      const { id, address } = await processes.leader();
+      const before = await read();
+      living = living.filter((each) => each !== address);
+      await processes.kill(id);
+      return before;
+    },
+  };
+}

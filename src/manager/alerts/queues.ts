@@ -1,5 +1,5 @@
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
-import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
+import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
@@ -23,16 +23,17 @@ export function computeFailingQueueAlerts(
   replica: Replica,
   scope: Scope,
   maxNamed = MAX_NAMED_QUEUES,
-): Alert[] {
+): DetailedAlert[] {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
   const failing = recorder.listFailing(state, nowMs).filter(({ name }) => inScope(scope, name));
-  const alerts = failing.slice(0, maxNamed).map(({ name, since }) => {
+  const alerts = failing.slice(0, maxNamed).map(({ name, since }): DetailedAlert => {
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const waiting =
       retrying === 0 ? '' : `, and ${count(retrying, 'task is', 'tasks are')} waiting for a retry`;
     const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}. See the errors with: quorate failures --queue ${name}`;
-    return createAlert('queueFailing', name, text, `failures?queue=${encodeURIComponent(name)}`);
+    const about = `failures?queue=${encodeURIComponent(name)}`;
+    return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
   });
   const more = failing.length - alerts.length;
   if (more > 0) {

@@ -1,6 +1,7 @@
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { downtimeSince } from '../../model/dates.js';
 import { formatDuration } from '../../model/durations.js';
 import type { ClusterTime } from '../../model/time.js';
 
@@ -8,10 +9,14 @@ const MAX_PAUSE_MS = 3_600_000;
 
 /** A restored cluster starts paused, and the last step of a recovery is easy to forget. */
 export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTime): Alert[] {
-  const pausedMs = nowMs - (state.paused.get(ALL_SERVICES) ?? nowMs);
+  const pausedAt = state.paused.get(ALL_SERVICES);
+  if (pausedAt === undefined) return [];
+
+  // The pause has the time of the backup. The restored manager records the backup's age as downtime.
+  const pausedMs = nowMs - pausedAt - downtimeSince(state.clockSegments, pausedAt);
   if (pausedMs < MAX_PAUSE_MS || isDrill(state)) return [];
 
-  const text = `The cluster was restored from a backup ${formatDuration(pausedMs)} ago, and is still paused. No task or service will start until you run quorate resume.`;
+  const text = `The cluster was restored from a backup, and is still paused after ${formatDuration(pausedMs)}. No task or service will start until you run quorate resume.`;
   return [createAlert('restoreNotResumed', null, text, 'queues')];
 }
 

@@ -1,6 +1,7 @@
 import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.js';
 import type { RecordLookup } from '../../../cluster/state/finished.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import { downtimeSince } from '../../../model/dates.js';
 import { taskId } from '../../../model/ids.js';
 import { isJob } from '../../../model/kind.js';
 import type { AttemptUsage } from '../../../model/task-usage.js';
@@ -100,7 +101,9 @@ export class StallWatch {
     const isStuck = task.status.stuckAt > 0;
     if (task.options.timeout > 0 && !isStuck) return false;
 
-    const quietMs = nowMs - this.#getQuietSince(task);
+    // While all managers were down, the attempt could not show any progress.
+    const quietSince = this.#getQuietSince(task);
+    const quietMs = nowMs - quietSince - downtimeSince(state.clockSegments, quietSince);
     if (quietMs < MIN_QUIET_MS) return false;
     if (isStuck) return true;
 

@@ -1,6 +1,7 @@
 import { type RecordLookup, readPack } from '../../../cluster/state/finished.js';
 import { getSlot, type SlotGroup } from '../../../cluster/state/pack-header.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import type { Attempt } from '../../../model/model.js';
 import type { ClusterTime } from '../../../model/time.js';
 
 const MAX_SAMPLES = 100;
@@ -68,7 +69,7 @@ function remember<Value>(byQueue: Map<string, Value>, queue: string, value: Valu
   byQueue.set(queue, value);
 }
 
-/** The durations of the queue's latest successful attempts, in milliseconds. */
+/** The durations of the queue's latest successful tasks, in milliseconds. */
 function readLatestRuns({ finished }: ClusterState, queue: string, lookup: RecordLookup): number[] {
   const isSuccess = (slot: SlotGroup): boolean =>
     slot.queue === queue && slot.kind === 'job' && slot.state === 'succeeded';
@@ -81,10 +82,20 @@ function readLatestRuns({ finished }: ClusterState, queue: string, lookup: Recor
     const pack = readPack(finished, first, lookup);
     for (let offset = pack.header.ids.length - 1; offset >= 0; offset--) {
       if (!isSuccess(getSlot(pack.header, offset))) continue;
-      const attempt = pack.getTask(offset).status.attempts.at(-1);
-      if (attempt?.finishedAt != null) durations.push(attempt.finishedAt - attempt.assignedAt);
+      const runs = listGoodRuns(pack.getTask(offset).status.attempts);
+      if (runs.length > 0) durations.push(Math.max(...runs));
       if (durations.length === MAX_SAMPLES) return durations;
     }
   }
   return durations;
+}
+
+/**
+ * The durations of a task's runs that went well. A handler may work for an hour, wait for an approval,
+ * and then finish within a second, so the last run alone would say too little.
+ */
+function listGoodRuns(attempts: readonly Attempt[]): number[] {
+  return attempts
+    .filter(({ outcome }) => outcome === 'succeeded' || outcome === 'suspended')
+    .flatMap(({ assignedAt, finishedAt }) => (finishedAt === null ? [] : finishedAt - assignedAt));
 }

@@ -82,6 +82,19 @@ t.test('a queue of long jobs is stalled after three times their usual duration',
   t.equal(await isStalledAfter(cluster, '2m'), true);
 });
 
+t.test('a long step before a wait counts towards the usual duration', async (t) => {
+  const renderAndWait: Work = async (cluster, context) => {
+    await context.step('render', () => cluster.sleep('1h'));
+    await context.sleep('review', '10m');
+  };
+  const cluster = await start(t, renderAndWait, ['']);
+  await cluster.advance('75m');
+
+  for (const input of ['second', 'third']) await cluster.client.submit('work', input);
+
+  t.equal(await isStalledAfter(cluster, '55m'), false);
+});
+
 t.test('one very long run does not become the usual duration of a queue', async (t) => {
   const cluster = await start(t, sleepForInput, [...Array(20).fill('1s'), '5h', '9d', '1s']);
 

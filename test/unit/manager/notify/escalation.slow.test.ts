@@ -218,6 +218,52 @@ t.test(
   },
 );
 
+t.test('a halted group does not hide that the rest of its queue fails', async (t) => {
+  const cluster = await NotifyingCluster.openWithWorker({});
+  await cluster.setQueue({ ordered: true, haltOnFailure: true });
+  await cluster.submit(2, { group: 'ann', maxAttempts: 1 });
+  await cluster.reportAll({ state: 'failed', result: { error: 'declined' } });
+  await cluster.skip(2);
+
+  for (let customer = 0; customer < 40; customer++)
+    await cluster.submit(1, {
+      run: { type: 'exec', argv: ['crash'] },
+      queue: 'work',
+      group: `customer-${customer}`,
+      maxAttempts: 100,
+    });
+  await cluster.skip(3);
+
+  t.same(cluster.headings(), [['PROBLEM: queue work'], ['PROBLEM: queue work']]);
+  t.match(cluster.requests[1]?.body, /Nearly all attempts/);
+});
+
+t.test('the downtime of all managers does not count towards a stall', async (t) => {
+  const cluster = await NotifyingCluster.openWithWorker();
+  await cluster.submit(3);
+  await cluster.reportProgress(1);
+
+  await cluster.restartLeader({ downMinutes: 45 });
+  await cluster.skip(29);
+  t.same(cluster.headings(), []);
+
+  await cluster.skip(3);
+  t.same(cluster.headings(), [['PROBLEM: queue work']]);
+});
+
+t.test('the age of a backup does not count towards the pause after its restore', async (t) => {
+  const cluster = await NotifyingCluster.open(1, RARE_TICKS);
+
+  // The pause gets the time of the backup, and the restored manager then skips to the present.
+  await cluster.services.pauseAsRestored();
+  await cluster.restartLeader({ downMinutes: 300 });
+  await cluster.skip(59);
+  t.same(cluster.headings(), []);
+
+  await cluster.skip(3);
+  t.same(cluster.headings(), [['PROBLEM: restoreNotResumed']]);
+});
+
 t.test('a former drill that is restored with --take-over is announced', async (t) => {
   const cluster = await NotifyingCluster.open(1, RARE_TICKS);
   const { sim, services } = cluster;

@@ -135,12 +135,13 @@ export class NotifyingCluster {
   }
 
   /** Kills the leader and starts it again. The workers keep their attempts, and join the next leader. */
-  async restartLeader(): Promise<void> {
+  async restartLeader({ downMinutes = 0 } = {}): Promise<void> {
     const { sim, services } = this;
     const old = sim.leader;
     const elect = () => sim.until(() => sim.leading !== null, 'there is a leader', 30_000);
 
     sim.crash(old);
+    if (downMinutes > 0) await sim.elapse(downMinutes * 60_000);
     if (sim.managers.length > 1) await elect();
     await sim.wait(sim.boot(old));
     await elect();

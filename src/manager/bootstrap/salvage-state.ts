@@ -1,3 +1,4 @@
+import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import { logIndex, NO_TERM } from '../../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
@@ -19,6 +20,7 @@ import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
+import { parseAddressBook } from '../members/address-book.js';
 import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
@@ -96,12 +98,7 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
   );
   const findings: string[] = [];
   const needsReconciling = hasGap || remains.hasLostRecords();
-  // A log that has its beginning needs no stored state.
-  if (
-    needsReconciling &&
-    remains.entries.has(1) &&
-    findGaps(remains, 0, remains.lastIndex).length === 0
-  )
+  if (needsReconciling && canRebuildFromLog(remains))
     return {
       records: new Records(),
       appliedIndex: 0,
@@ -143,6 +140,25 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
     findings,
   };
 }
+
+/**
+ * Whether the log alone leads to the state. That is not so after a recovery, even if the entries that
+ * the recovery has compacted are still on disk. Those entries lack the new counters (counters.ts), so
+ * every later report of a worker would be rejected, and they still contain any voided command.
+ */
+function canRebuildFromLog(remains: Remains): boolean {
+  const { entries, batches, lastIndex } = remains;
+  const isWhole = entries.has(1) && findGaps(remains, 0, lastIndex).length === 0;
+  if (!isWhole) return false;
+
+  // A recovery by release 0.8.0 has put everything into the log, and has compacted nothing.
+  const { head } = batches.at(-1) ?? remains;
+  const wasNeverCompacted = head !== null && head.lastIndex === lastIndex && head.base.index === 0;
+  return wasNeverCompacted || ![...entries.values()].some((read) => namesLaterTimeline(read()));
+}
+
+const namesLaterTimeline = ({ kind, data }: Entry): boolean =>
+  kind === 'configuration' && parseAddressBook(decodeConfiguration(data)).timeline.number > 1;
 
 /** Makes lost writes of the state again from the log. Returns the index that it has reached. */
 async function redoWrites(

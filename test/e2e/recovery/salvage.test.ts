@@ -12,6 +12,7 @@ import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js'
 import { readTexts } from '../../../src/cluster/state/texts.js';
 import { type Handlers, QuorateClient } from '../../../src/index.js';
 import { readLastWriteAlert } from '../../../src/manager/alerts/last-write.js';
+import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import { readUnapplied, replay } from '../../../src/manager/bootstrap/replay.js';
 import { openSalvage } from '../../../src/manager/bootstrap/salvage.js';
 import { openStopped } from '../../../src/manager/bootstrap/stopped.js';
@@ -180,6 +181,36 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
   fs.writeFileSync(log, file.fill(0, at, at + 8));
   await salvage(copy, saved);
   assertSame(await inspect(saved, ids), 'a lost write of the state is made again from the log');
+});
+
+t.test('tasks that have finished after a recovery stay finished', async (t) => {
+  const root = temporary(t);
+  const [data, intact, saved] = [join(root, 'data'), join(root, 'intact'), join(root, 'saved')];
+  const first = await start(t, data);
+  await first.client.run('echo', 1, { id: 'before' });
+  await first.close();
+
+  const recovery = await Recovery.open(data);
+  await recovery.begin(systemRandom, Date.now());
+  await recovery.close();
+
+  const { client, close } = await start(t, data);
+  await client.tokens.create({ name: 'new', role: 'admin' });
+  // A list writes the state, and that write is damaged below.
+  await client.listTasks({ state: 'succeeded' });
+  await client.run('echo', 2, { id: 'after' });
+  await close();
+  for (const name of listFiles(data)) fs.cpSync(join(data, name), join(intact, name));
+
+  const log = join(data, listFiles(data).find((name) => /^db.*\.log$/.test(name)) as string);
+  const file = fs.readFileSync(log);
+  const at = file.indexOf('"tokens":[');
+  fs.writeFileSync(log, file.fill(0, at, at + 8));
+  t.ok(readRemains(data).entries.has(1), 'the log from before the recovery is still on disk');
+
+  t.match(await salvage(data, saved), { tasks: 0, finished: 2, isComplete: true });
+  const ids = ['before', 'after'];
+  t.same((await inspect(saved, ids)).tasks, (await inspect(intact, ids)).tasks);
 });
 
 t.test('an agent starts after a crash and damage to its last write, with an alert', async (t) => {

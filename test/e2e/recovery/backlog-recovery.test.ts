@@ -9,6 +9,7 @@ import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
 import { createBackup } from '../../../src/manager/backup/create.js';
 import { openBackup, saveBackup } from '../../../src/manager/backup/file.js';
 import { backUpStopped } from '../../../src/manager/bootstrap/offline-backup.js';
+import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import { readUnapplied, replay } from '../../../src/manager/bootstrap/replay.js';
 import { restore } from '../../../src/manager/bootstrap/restore.js';
 import { openSalvage } from '../../../src/manager/bootstrap/salvage.js';
@@ -101,6 +102,14 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     await restore(await openBackup(at(`${name}.backup`)), { ...into(name), name: 'm1' });
   for (const name of ['killed', 'salvaged', 'online', 'offline'])
     t.same(await listLost(at(name)), [], name);
+
+  // A recovery replaces the log by the state that the log leads to.
+  for (const round of [1, 2]) {
+    const recovery = await Recovery.open(at('killed'));
+    await recovery.begin(systemRandom, Date.now());
+    await recovery.close();
+    t.same(await listLost(at('killed')), [], `recovery ${round}`);
+  }
 
   // A restored directory has no log from which the record could be made again.
   for (const name of fs.readdirSync(at('online/db'))) {

@@ -65,7 +65,7 @@ export function open(
       { ...NO_ATTEMPT_RESOURCES, secrets },
     );
     void attempt.done.then(reservation.release);
-    return { attempt, untilProgress: () => waitFor('progress', () => progress[0]) };
+    return { attempt, progress, untilProgress: () => waitFor('progress', () => progress[0]) };
   };
   const run = async (input: unknown, name?: string, secrets = {}) =>
     (await start(input, name, secrets)).attempt.done;

@@ -91,6 +91,20 @@ finally: open(__file__ + ".seen", "w"); time.sleep(600)`);
   t.equal((await attempt.done).state, 'timedOut');
 });
 
+t.test('an interrupted handler can report its last progress', NEEDS, async (t) => {
+  const { start, clock } = open(t);
+  const { attempt, progress, untilProgress } = await start(`try:
+  context.progress(0)
+  while True: time.sleep(0.01)
+finally: context.progress(0.75)`);
+  await untilProgress();
+
+  attempt.stop('timeout', 5000);
+  clock.jump(5000);
+  await attempt.done;
+  t.same(progress.at(-1), [0.75, null]);
+});
+
 t.test('a stop waits for the threads of an executor that the handler has set', NEEDS, async (t) => {
   const { attempt, untilProgress } = await open(t).start(`import asyncio, concurrent.futures
 loop = asyncio.get_running_loop()

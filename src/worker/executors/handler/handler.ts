@@ -69,7 +69,7 @@ import {
   ON_SUSPENDED,
   type Suspendable,
 } from './middleware.js';
-import { toProgressData } from './progress.js';
+import { reportProgress } from './progress.js';
 import { describeEnd, type HandlerEnd, type RunEnd } from './steps/calls.js';
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
@@ -129,8 +129,6 @@ interface PreparedHandler {
   readonly run: Handler;
   readonly errors: readonly ErrorClass[];
 }
-
-const MAX_MESSAGE_CHARS = 1024;
 
 export function createHandlerExecutor(options: {
   readonly handlers: Handlers;
@@ -491,14 +489,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #progress(value: unknown = null, message: string | null = null): void {
     if (this.#finished || this.#steps?.admitOutput() === false) return;
-
-    const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
-    if (typeof value === 'number' && value >= 0 && value <= 1) this.#hooks.progress(value, text);
-    // A fraction such as `done / total` is not finite if the total is 0. That must not fail the
-    // task.
-    else if (value === null || (typeof value === 'number' && !Number.isFinite(value)))
-      this.#hooks.progress(null, text);
-    else this.#hooks.progress(null, text, toProgressData(value, this.#resources.secrets));
+    reportProgress(this.#hooks, value, message, this.#resources.secrets);
   }
 
   /**

@@ -2,13 +2,32 @@ import { findNonJson } from '../../../client/check-input.js';
 import { MAX_JSON_DEPTH, MAX_PROGRESS_BYTES } from '../../../model/model.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
 import { codedError } from '../errors.js';
+import type { ExecutorHooks } from '../executor.js';
 import { SecretMask } from '../mask.js';
+
+const MAX_MESSAGE_CHARS = 1024;
 
 const invalidProgress = (reason: string): Error =>
   codedError('invalidProgress', `the progress cannot be stored: ${reason}`);
 
+/** Checks the arguments of a handler's `progress`, and passes them on. Throws `invalidProgress`. */
+export function reportProgress(
+  hooks: ExecutorHooks,
+  value: unknown,
+  message: unknown,
+  secrets: AttemptResources['secrets'],
+): void {
+  const text = message === null ? null : String(message).slice(0, MAX_MESSAGE_CHARS);
+  // A fraction such as `done / total` is not finite if the total is 0. That must not fail the task.
+  const isUnknown = value === null || (typeof value === 'number' && !Number.isFinite(value));
+
+  if (typeof value === 'number' && value >= 0 && value <= 1) hooks.progress(value, text);
+  else if (isUnknown) hooks.progress(null, text);
+  else hooks.progress(null, text, toProgressData(value, secrets));
+}
+
 /** Returns a copy, because the handler can still change its value. Throws `invalidProgress`. */
-export function toProgressData(value: unknown, secrets: AttemptResources['secrets']): unknown {
+function toProgressData(value: unknown, secrets: AttemptResources['secrets']): unknown {
   const found = findNonJson(value, MAX_JSON_DEPTH);
   if (found !== null)
     throw invalidProgress(

@@ -18,6 +18,7 @@ import {
 import { AttemptOutput } from '../../output.js';
 import { requireKept } from '../../results.js';
 import { createHandlerExecutor } from '../handler.js';
+import { reportProgress } from '../progress.js';
 import { type Message, packValue, parseFailure, protocolError, unpackValue } from './messages.js';
 import {
   type HandlerProcess,
@@ -149,7 +150,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
         return;
       case 'progress':
         try {
-          context.progress(message['value'] as never, message['message'] as never);
+          this.#progress(context, message);
         } catch (error) {
           reject(Object.assign(error as Error, { stack: '' }));
         }
@@ -168,6 +169,12 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
       default:
         throw protocolError('a message with an unknown "type"');
     }
+  }
+
+  #progress(context: HandlerContext, { value = null, message = null }: Message): void {
+    // The proxy has ended at the stop timeout, but an interrupted handler still runs its `finally`.
+    if (this.#wasInterrupted) reportProgress(this.#hooks, value, message, context.secrets);
+    else context.progress(value as never, message as never);
   }
 
   #run(input: unknown, context: HandlerContext): Promise<unknown> | null {

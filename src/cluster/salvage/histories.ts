@@ -7,6 +7,8 @@ import type {
   HistoryTables,
   OpenWait,
 } from '../../model/stored-history.js';
+import { countPositions } from '../../model/stream.js';
+import { measureSegments } from '../../model/stream-size.js';
 import { toOpenWait } from '../commands/history/waits.js';
 import { countRows, entryKey, positionKey, rowKey, TABLES } from '../state/history/records.js';
 import type { Records } from './records.js';
@@ -46,7 +48,8 @@ export function readHistory(records: Records, { id, status }: Task): StoredHisto
     !keys.every(exists) ||
     later.some(exists) ||
     !hasCurrentEnds(entries) ||
-    !hasCurrentSignals(head, rows)
+    !hasCurrentSignals(head, rows) ||
+    !hasCurrentStream(head, rows)
   )
     return null;
   const waits = entries.flatMap((record, index) =>
@@ -80,3 +83,18 @@ const hasCurrentSignals = ({ unusedSignals }: HistoryHeader, { inbox, signal }: 
   inbox.reduce((sum, { sent }) => sum + sent, 0) === signal.length &&
   inbox.reduce((sum, { sent, taken }) => sum + sent - taken, 0) === unusedSignals &&
   signal.filter(({ payload }) => payload !== undefined).length === unusedSignals;
+
+/**
+ * A part of a stream is written again whenever it grows. If only an older version of a part is
+ * readable, readers would get an answer from which some words are missing.
+ */
+function hasCurrentStream({ stream }: HistoryHeader, { streamPart, streamedTry }: Rows): boolean {
+  if (stream === undefined) return true;
+
+  const segments = streamPart.flat();
+  const last = segments.at(-1);
+  const length = last === undefined ? 0 : last.start + countPositions(last);
+  const expectedBytes = streamedTry.reduce((sum, { bytes }) => sum + bytes, stream.obsoleteBytes);
+
+  return length === stream.length && measureSegments(segments) === expectedBytes;
+}

@@ -107,7 +107,9 @@ test("the guide's route serves only the task's user", async (t) => {
   globalThis.client = cluster.client;
   const { id } = await cluster.client.submit('greet', null, { labels: { user: 'ann' } });
   const url = await listen(t, (request, response) => sendStream(id, request.url.slice(1), response));
+  const missingUrl = await listen(t, (_, response) => sendStream('missing', 'ann', response));
 
+  assert.equal((await fetch(missingUrl)).status, 404);
   assert.equal((await fetch(`${url}/bob`)).status, 404);
   assert.equal(
     await (await fetch(`${url}/ann`)).text(),

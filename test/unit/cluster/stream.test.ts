@@ -1,6 +1,8 @@
 /** How the managers store a stream, compared with a plain list of chunks for each step. */
 import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
-import { headerOf } from '../../../src/cluster/state/history/records.js';
+import { readHistory } from '../../../src/cluster/salvage/histories.js';
+import { Records } from '../../../src/cluster/salvage/records.js';
+import { headerOf, rowKey } from '../../../src/cluster/state/history/records.js';
 import { taskId } from '../../../src/model/ids.js';
 import { isReset, type Segment } from '../../../src/model/stream.js';
 import { measureSegments } from '../../../src/model/stream-size.js';
@@ -47,14 +49,23 @@ function start() {
     return { readPage, readAll };
   }
 
-  return { cluster, getHeader, write, measureStored, createReader };
+  function copyRecords(): Records {
+    const records = new Records();
+    for (const [key, value] of cluster.restarted.records) records.set(key, value);
+    return records;
+  }
+
+  const canSalvage = (records = copyRecords(), task = cluster.task('a')): boolean =>
+    readHistory(records, task) !== null;
+
+  return { cluster, getHeader, write, measureStored, createReader, copyRecords, canSalvage };
 }
 
 t.test('live, slow and late readers all end with the latest try of each step', async (t) => {
   for (let seed = 1; seed <= (isQuick ? 1 : 6); seed++) {
     const random = seededRandom(seed);
     const pick = (count: number): number => random.uint32() % count;
-    const { getHeader, write, measureStored, createReader } = start();
+    const { getHeader, write, measureStored, createReader, canSalvage } = start();
     const [live, slow] = [createReader(), createReader()];
     const expected: ChunksByStep = {};
     let emitted = 0;
@@ -75,16 +86,18 @@ t.test('live, slow and late readers all end with the latest try of each step', a
 
     t.same([slow.readAll(), createReader().readAll()], [expected, expected]);
     t.equal(measureStored(), getHeader().bytes + (getHeader().stream?.obsoleteBytes ?? 0));
+    t.ok(canSalvage());
   }
 });
 
 t.test('a long try is hidden at once, and deleted by the following writes', async (t) => {
-  const { cluster, write, measureStored, createReader } = start();
+  const { cluster, write, measureStored, createReader, canSalvage } = start();
   const large = { name: 'retried', chunks: [`"${'.'.repeat(10_000)}"`] };
   write(...Array.from({ length: 10 }, () => large), { name: 'other', chunks: ['0'] });
 
   write({ name: 'retried', chunks: [] });
   t.ok(measureStored() > 50_000, 'the work of one write is limited');
+  t.ok(canSalvage());
   t.same(createReader().readAll(), { other: ['0'] });
 
   for (const chunk of ['1', '2']) write({ name: 'retried', chunks: [chunk] });
@@ -104,4 +117,23 @@ t.test('a write that is repeated after a failover adds its chunks once', async (
     cluster.write('a', [], { seq, segments: [{ name: 'step', chunks: [String(seq)] }] });
 
   t.same(createReader().readAll(), { step: ['1', '2'] });
+});
+
+t.test('a salvage notices if it has only an older version of a record of the stream', async (t) => {
+  const { cluster, getHeader, write, copyRecords, canSalvage } = start();
+  write({ name: 'step', chunks: ['1'] });
+  const oldRecords = copyRecords();
+
+  write({ name: 'step', chunks: [`"${'.'.repeat(3000)}"`] }, { name: 'step', chunks: ['3'] });
+  const oldTask = { ...cluster.task('a'), status: structuredClone(cluster.task('a').status) };
+  write({ name: 'step', chunks: ['4'] });
+  t.ok(canSalvage());
+
+  const keys = [rowKey(getHeader(), 'streamPart', '0'), rowKey(getHeader(), 'streamedTry', 'step')];
+  for (const key of keys) {
+    const records = copyRecords();
+    records.set(key, oldRecords.get(key) ?? null);
+    t.equal(canSalvage(records), false, key);
+  }
+  t.equal(canSalvage(copyRecords(), oldTask), false, 'positions would be given out twice');
 });

@@ -28,7 +28,7 @@ const PROBE_TIMEOUT_MS = 1000;
 const MAX_PROBE_TIMEOUT_MS = 4000;
 /** A probe that has timed out keeps its connection until this long after its start. */
 const LATE_PROBE_MS = 8000;
-/** A manager responds to a probe before all other work, so a slower response means an overload. */
+/** A manager responds to a probe before all other work, so a slower response suggests an overload. */
 const SLOW_PROBE_MS = 750;
 /** How long managers that still name a failed leader are ignored, unless the term is newer. */
 const DISTRUST_OTHERS_MS = 1000;
@@ -53,6 +53,8 @@ interface ManagerState {
   /** Whether its last response to a probe came from another cluster. */
   isForeign: boolean;
   probing: boolean;
+  /** When the manager last responded to a probe only after SLOW_PROBE_MS. */
+  slowAt: number;
   probeTimeoutMs: number;
   /** The manager is not asked before this time. */
   nextProbeAt: number;
@@ -393,10 +395,19 @@ export class Managers {
     const tookMs = this.#clock.nowMs() - startedAt;
     manager.probing = false;
 
-    if (result.kind === 'ok' && tookMs > SLOW_PROBE_MS) this.markBusy();
     if (/^https:/.test(manager.address))
       manager.probeTimeoutMs = Math.min(MAX_PROBE_TIMEOUT_MS, PROBE_TIMEOUT_MS + 4 * tookMs);
     this.#onResponse(manager, result);
+    if (result.kind === 'ok' && tookMs > SLOW_PROBE_MS) this.#onSlowProbe(manager);
+  }
+
+  /** A single slow follower is no sign of an overload. It may have been frozen, or be starting. */
+  #onSlowProbe(manager: ManagerState): void {
+    const nowMs = this.#clock.nowMs();
+    manager.slowAt = nowMs;
+
+    const slow = [...this.#managers.values()].filter(({ slowAt }) => nowMs - slowAt < BUSY_MS);
+    if (manager.address === this.target || slow.length > 1) this.markBusy();
   }
 
   /**
@@ -524,6 +535,7 @@ export class Managers {
         isNamed: false,
         isForeign: false,
         probing: false,
+        slowAt: Number.NEGATIVE_INFINITY,
         probeTimeoutMs: PROBE_TIMEOUT_MS,
         nextProbeAt: 0,
         status: 'not asked yet',

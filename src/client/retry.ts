@@ -39,6 +39,11 @@ const FIND_MS = 1000;
 const BUSY_FIND_MS = 3000;
 /** An overloaded manager should refuse a call with a short timeout within this time. */
 const REFUSAL_MS = 1000;
+/**
+ * An overloaded manager lets a call wait this long before it refuses the call. A quicker refusal
+ * comes from a limit that an idle cluster has too, such as the number of readers of logs.
+ */
+const MIN_SHED_MS = 500;
 /** With less time left than this, a missing response does not mean that the manager failed. */
 const FAIR_ATTEMPT_MS = 250;
 /**
@@ -145,11 +150,12 @@ export async function execute<Name extends RouteName>(
       last = `${address}: ${rejection.code}: ${rejection.detail}`;
       code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
       if (rejection.code === 'overloaded') {
-        managers.markBusy();
+        const tookMs = clock.nowMs() - sentAt;
+        if (SUBMITS.has(name) || tookMs >= MIN_SHED_MS) managers.markBusy();
         waitMs = overloadBackoffMs(context.random, overloads++, rejection.retryAfterMs);
         // A last attempt without the time for a response would turn this refusal into an unknown
         // outcome, so the call lets its time run out instead.
-        const neededMs = Math.min(clock.nowMs() - sentAt, REFUSAL_MS);
+        const neededMs = Math.min(tookMs, REFUSAL_MS);
         if (clock.nowMs() + waitMs + neededMs > deadlineAt) {
           await pause(clock, Math.max(0, deadlineAt - clock.nowMs()), limits.signal);
           break;

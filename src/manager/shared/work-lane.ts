@@ -8,6 +8,8 @@
  * So a lane has one queue for each kind of caller, and the queues take turns:
  *
  * - `short`: The caller has a short or unknown timeout. Its job is overdue after 500 ms.
+ * - `eager`: The caller's timeout is unknown, and it sends one request right after the other. Its
+ *   job is also overdue after 500 ms. A flood waits here until it has ignored a rejection.
  * - `long`: The caller has announced a long timeout. Its job is overdue after 3.5 s.
  * - `insistent`: The caller ignores Retry-After, so a rejection would only bring its next request
  *   sooner. Its job is also overdue after 3.5 s.
@@ -27,11 +29,11 @@ import Denque from 'denque';
 import type { MonotonicTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 
-export type Patience = 'short' | 'long' | 'insistent';
+export type Patience = 'short' | 'eager' | 'long' | 'insistent';
 
 /** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
 export const BURST_MS = 2000;
-/** A job in the queue `short` is overdue after this time. */
+/** A job in the queues `short` and `eager` is overdue after this time. */
 export const MAX_DELAY_MS = 500;
 /** A job in the other queues is overdue after this time. */
 export const MAX_LONG_DELAY_MS = 3500;
@@ -79,6 +81,7 @@ export class Lane {
   shed = 0;
   readonly #byPatience: Record<Patience, Queue> = {
     short: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
+    eager: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
     insistent: {
       jobs: new Denque(),
@@ -133,7 +136,8 @@ export class Lane {
     let job = this.#resumed.pop();
     while (job === undefined) {
       this.#turn = (this.#turn + 1) % this.#queues.length;
-      job = this.#queues[this.#turn]?.jobs.shift();
+      const queue = this.#queues[this.#turn] as Queue;
+      if (!this.#mustGiveWay(queue)) job = queue.jobs.shift();
     }
     this.#size -= 1;
     return job;
@@ -160,6 +164,19 @@ export class Lane {
     for (const { jobs } of this.#queues)
       oldestAt = Math.min(oldestAt, jobs.peekFront()?.queuedAt ?? nowMs);
     return nowMs - oldestAt;
+  }
+
+  /**
+   * An eager job never overtakes an older job in `short`. When a flood begins, the first request of
+   * each connection is in `short`, and polite callers have to wait until those requests are gone.
+   */
+  #mustGiveWay(queue: Queue): boolean {
+    const { short, eager } = this.#byPatience;
+    if (queue !== eager) return false;
+
+    const own = eager.jobs.peekFront();
+    const other = short.jobs.peekFront();
+    return own !== undefined && other !== undefined && other.queuedAt < own.queuedAt;
   }
 
   #onQueued(nowMs: MonotonicTime): void {

@@ -999,3 +999,46 @@ t.test('a silent manager gets no new connection for each probe', async (t) => {
   t.equal(cluster.count('getLeader'), 3);
   t.match(read.error?.message, /not reached \(no response within 1000 ms\)/);
 });
+
+t.test('no sign of overload: a read that is refused at once', async (t) => {
+  const { clock, cluster, client } = setUp();
+  await client.submit({ id: 'a', run });
+  cluster.intercept = ({ name }) => (name === 'getTask' ? refusal('overloaded') : null);
+  const read = outcome(client.getTask('a'));
+  await settle();
+  cluster.intercept = () => null;
+  await clock.until(() => read.done, 'the read is repeated', 2000);
+
+  cluster.kill('http://m1:1');
+  cluster.elect('http://m2:1');
+  const submit = outcome(client.submit({ run }));
+  await clock.advance(50);
+
+  t.ok(submit.value, 'the client fails over without a pause');
+});
+
+t.test('no sign of overload: a single slow follower', async (t) => {
+  const isBusyWith = async (...slow: string[]): Promise<boolean> => {
+    const clock = new ManualClock();
+    const cluster = new FakeCluster(clock);
+    const port = cluster.port();
+    const call: typeof port.call = async (address, name, input, options) => {
+      if (slow.includes(address)) await new Promise<void>((resolve) => clock.after(900, resolve));
+      return port.call(address, name, input, options);
+    };
+    const managers = new Managers({
+      addresses: cluster.addresses,
+      transport: { ...port, call },
+      clock,
+      random: seededRandom(1),
+    });
+
+    void managers.check();
+    await clock.advance(1000);
+    return managers.isBusy;
+  };
+
+  t.equal(await isBusyWith('http://m2:1'), false);
+  t.equal(await isBusyWith('http://m2:1', 'http://m3:1'), true, 'two slow followers are a sign');
+  t.equal(await isBusyWith('http://m1:1'), true, 'and so is a slow leader');
+});

@@ -14,6 +14,12 @@ const INSISTENT_MS = 60_000;
 /** Decides how long a request may wait at an overloaded manager (see work-lane.ts). */
 export class PatienceTracker {
   readonly #rejections = new WeakMap<Socket, { readonly at: MonotonicTime; isIgnored: boolean }>();
+  readonly #respondedAt = new WeakMap<Socket, MonotonicTime>();
+
+  /** Reports the response to a request that had to wait for its turn. */
+  onDelayedResponse(socket: Socket, nowMs: MonotonicTime): void {
+    this.#respondedAt.set(socket, nowMs);
+  }
 
   onRejected({ socket }: IncomingMessage, nowMs: MonotonicTime): void {
     this.#rejections.set(socket, { at: nowMs, isIgnored: false });
@@ -27,9 +33,16 @@ export class PatienceTracker {
     const timeout = headers[TIMEOUT_HEADER];
     if (timeout !== undefined) return Number(timeout) >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
 
+    if (this.#hasIgnoredRejection(socket, nowMs)) return 'insistent';
+
+    const respondedAt = this.#respondedAt.get(socket) ?? Number.NEGATIVE_INFINITY;
+    return nowMs - respondedAt < MIN_PAUSE_MS ? 'eager' : 'short';
+  }
+
+  #hasIgnoredRejection(socket: Socket, nowMs: MonotonicTime): boolean {
     const rejection = this.#rejections.get(socket);
-    if (rejection === undefined || nowMs - rejection.at > INSISTENT_MS) return 'short';
+    if (rejection === undefined || nowMs - rejection.at > INSISTENT_MS) return false;
     rejection.isIgnored ||= nowMs - rejection.at < MIN_PAUSE_MS;
-    return rejection.isIgnored ? 'insistent' : 'short';
+    return rejection.isIgnored;
   }
 }

@@ -9,6 +9,9 @@ import { JsonBody, type OpenResponse } from './bodies.js';
 import { PatienceTracker } from './patience.js';
 import { getRouteName } from './replies.js';
 
+/** PERF: a shorter wait is no sign of a crowd, so the time of the response is not recorded. */
+const MIN_TRACKED_DELAY_MS = 100;
+
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
 export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Clock): void {
   const tracker = new PatienceTracker();
@@ -33,6 +36,10 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
       const isRejected = error instanceof QuorateError && error.code === 'overloaded';
       if (isRejected) tracker.onRejected(request.raw, nowMs);
       if (nowMs - queuedAt > MAX_DELAY_MS) reply.header(BUSY_HEADER, '1');
+      if (nowMs - queuedAt > MIN_TRACKED_DELAY_MS) {
+        const { socket } = request.raw;
+        reply.raw.once('finish', () => tracker.onDelayedResponse(socket, clock.nowMs()));
+      }
       done(error);
     };
     parseInTurn(

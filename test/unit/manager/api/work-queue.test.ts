@@ -121,7 +121,7 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
 });
 
 t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
-  for (const patience of ['short', 'long', 'insistent'] as const) {
+  for (const patience of ['short', 'eager', 'long', 'insistent'] as const) {
     const { work, spend, add, until, count } = setUp();
     add('worker', 1000);
     const takeTime = (): void => spend(1);
@@ -175,6 +175,20 @@ t.test('in a flood, each caller gets a response within its own time', async (t) 
   t.ok(short.longestMs < MAX_DELAY_MS + 100, `the rest is refused after ${short.longestMs} ms`);
 });
 
+t.test('polite callers overtake eager ones, but are not overtaken', async (t) => {
+  const { work, spend, add, until } = setUp();
+  const order: Patience[] = [];
+  add('worker', SLICE_MS);
+  for (const patience of ['short', 'short', 'eager', 'eager', 'short'] as const) {
+    work.add('submit', () => order.push(patience), null, patience);
+    spend(1);
+  }
+
+  await until(() => order.length === 5);
+
+  t.same(order, ['short', 'short', 'eager', 'short', 'eager']);
+});
+
 t.test('waiting requests take bounded memory', async (t) => {
   const { work, rejected, add } = setUp();
   add('worker', SLICE_MS);
@@ -210,6 +224,27 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
   t.equal(await classify({ [TIMEOUT_HEADER]: 'soon' }), 'short');
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000' }), 'long');
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000', [FORWARDED_HEADER]: '1' }), 'short');
+});
+
+t.test('a flood leaves the queue of polite callers without any rejection', async (t) => {
+  const { clock, work, spend } = setUp();
+  const added = t.capture(work, 'add', (_class, run) => {
+    spend(MAX_DELAY_MS / 2);
+    run();
+  });
+  const { server, base } = await serve({}, { work, clock });
+  const connection = new Client(base);
+  t.teardown(() => connection.close().then(() => server.close(0)));
+  const classify = async (headers = {}): Promise<unknown> => {
+    await (await connection.request({ method: 'GET', path: '/v1/nodes', headers })).body.dump();
+    return added()[0]?.args[3];
+  };
+
+  t.equal(await classify(), 'short');
+  t.equal(await classify(), 'eager');
+  t.equal(await classify({ [TIMEOUT_HEADER]: '2000' }), 'short');
+  spend(MAX_DELAY_MS);
+  t.equal(await classify(), 'short', 'after a pause');
 });
 
 t.test('the client announces its timeout, and learns that the manager is busy', async (t) => {

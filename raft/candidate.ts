@@ -28,6 +28,7 @@ export function checkCanCampaign(state: RaftState): string | null {
 export function campaign(state: RaftState): StepResult {
   const error = checkCanCampaign(state);
   if (error !== null) return ignored(error);
+
   becomePreCandidate(state);
   const { log } = state;
   for (const to of members(state.configuration)) {
@@ -41,6 +42,7 @@ export function campaign(state: RaftState): StepResult {
       lastTerm: log.lastTerm,
     });
   }
+
   return countPreVotes(state);
 }
 
@@ -55,11 +57,13 @@ export function onVoteResponse(state: RaftState, message: VoteResponse): StepRes
   const { role } = state;
   const votes = getVotes(role);
   if (votes === null) return ignored('there is no election');
+
   if (message.granted) addVote(votes, message.from);
   else if (role.name === 'candidate') {
     addVote(role.no, message.from);
     if (isElectionLost(state.configuration, role.no)) becomeFollower(state, state.term, NO_SERVER);
   }
+
   return countVotes(state);
 }
 
@@ -96,6 +100,7 @@ export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult 
     return ignored('only its own leader hands leadership over');
   const error = checkCanCampaign(state);
   if (error !== null) return ignored(error);
+
   startTransferElection(state);
   return OK;
 }

@@ -38,6 +38,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
     return reject('noVoterLeft', 'the last voter cannot be removed: add another one first');
   const error = validateTarget(target);
   if (error !== null) return reject('invalidTarget', error);
+
   // Before it has committed an entry of its own term, a leader does not know which changes are
   // committed (trap A34).
   if (commit < role.first)
@@ -50,6 +51,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
       'transferInProgress',
       `leadership is being handed to server ${role.transferTo}: ask there, or here again`,
     );
+
   const { index, configuration } = newestConfiguration(state);
   if (configuration.outgoing !== null || index > commit)
     return reject('changeInProgress', `the change at ${index} is not complete yet: try again`);
@@ -60,15 +62,18 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
         ? 'the membership is already as requested'
         : 'this change is already in progress',
     );
+
   if (
     log.last - commit >= options.maxUncommittedCount ||
     role.uncommittedBytes >= options.maxUncommittedBytes
   )
     return BUSY;
+
   const first = firstStep(configuration, target, (server) => {
     const peer = findPeer(role, server);
     return peer !== null && (hasAllCommitted(state, peer) || hasCaughtUp(state, peer));
   });
+
   appendConfiguration(state, role, first);
   trackProposed(state, log.last);
   return { code: 'proposed', first: log.last, term: state.term };
@@ -84,6 +89,7 @@ export function advanceChange(state: RaftState, leader: Leader): void {
   if (!leader.changing || state.commit < leader.first) return;
   const { index, configuration } = newestConfiguration(state);
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
+
   // Both majorities have committed the joint configuration, so the cluster may now move on to the
   // new configuration (trap A38).
   if (configuration.outgoing !== null) {
@@ -118,6 +124,7 @@ function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);
   leader.changing = configuration.next !== null;
+
   let kept = 0;
   for (const peer of leader.peers) {
     const leaves = !all.includes(peer.server);

@@ -99,6 +99,7 @@ export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
   const body = MESSAGE_HEADER_BYTES + bodyBytes(message);
+
   let i = 0;
   do {
     // PERF: computes the size of each chunk first, so that it is allocated once.
@@ -111,6 +112,7 @@ export function encodeMessage(message: Message): Uint8Array[] {
       if (data.length > MAX_COPY_BYTES) break;
       size += data.length;
     }
+
     const writer = new Writer(size);
     chunks.push(writer.out);
     if (from === 0) {
@@ -133,6 +135,7 @@ export function encodeMessage(message: Message): Uint8Array[] {
  */
 export function decodeMessage(bytes: Uint8Array): Message {
   const reader = new Reader(bytes);
+
   reader.version();
   const code = reader.u8();
   const type = MESSAGE_TYPES[code];
@@ -140,6 +143,7 @@ export function decodeMessage(bytes: Uint8Array): Message {
   const from = reader.server();
   const to = reader.server();
   const term = reader.number() as Term;
+
   const message = decodeBody(reader, type, from, to, term);
   reader.end();
   return message;
@@ -364,12 +368,14 @@ class Writer {
       (outgoing === null ? 0 : JOINT) + (next === null ? 0 : WAITING) + (book === '' ? 0 : BOOK),
     );
     this.servers(voters);
+
     if (outgoing !== null) this.servers(outgoing);
     this.servers(learners);
     if (next !== null) {
       this.servers(next.voters);
       this.servers(next.learners);
     }
+
     if (book === '') return;
     const text = UTF8_ENCODER.encode(book);
     this.u32(text.length);
@@ -546,6 +552,7 @@ class Reader {
     const flags = this.u8();
     if (flags > JOINT + WAITING + BOOK)
       throw new DecodeError('range', `unknown configuration flags ${flags}`);
+
     const voters = this.servers();
     const outgoing = (flags & JOINT) === 0 ? null : this.servers();
     const learners = this.servers();
@@ -576,6 +583,7 @@ class Reader {
     const code = this.u8();
     const kind = ENTRY_KINDS[code];
     if (kind === undefined) throw new DecodeError('type', `unknown entry kind ${code}`);
+
     const index = this.index();
     const term = this.term();
     if (index < 1 || term < 1)
@@ -583,6 +591,7 @@ class Reader {
         'range',
         `an entry has index and term of 1 or more, not ${index} and ${term}`,
       );
+
     const length = this.u32();
     const offset = this.#take(length);
     return {
@@ -597,6 +606,7 @@ class Reader {
     const count = this.u32();
     if (count * ENTRY_HEADER_BYTES > this.#bytes.length - this.#offset)
       throw new DecodeError('truncated', `${count} entries do not fit into what is left`);
+
     const list: Entry[] = [];
     for (let i = 0; i < count; i += 1) {
       const entry = this.entry();

@@ -19,8 +19,10 @@ export function advanceLeaderCommit(state: RaftState, leader: Leader): void {
   // The leader's term begins with its noop at `leader.first`. Entries of earlier terms are
   // committed only together with an entry of this term.
   if (reached <= state.commit || reached < leader.first) return;
+
   for (let index = plus(state.commit, 1); index <= reached; index = plus(index, 1))
     leader.uncommittedBytes -= entryCost(state.log.entryAt(index));
+
   setCommit(state, reached);
   advanceChange(state, leader);
 }
@@ -66,6 +68,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   const { commit, writes } = state;
   const to = mayApplyBeforeDurable(state) ? commit : minIndex(commit, writes.durableIndex);
   if (state.delivered >= to) return;
+
   const from = plus(state.delivered, 1);
   let entries: readonly Entry[];
   if (state.applyReady.length > 0) {
@@ -83,6 +86,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
       );
     return;
   }
+
   for (const entry of entries) effects.apply.push(entry);
   const last = entries[entries.length - 1] as Entry;
   invariant(
@@ -93,6 +97,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
     to,
   );
   state.delivered = last.index;
+
   while (
     state.proposed.length > 0 &&
     (state.proposed[0] as { last: LogIndex }).last <= state.delivered

@@ -80,8 +80,8 @@ export type TransferErrorReason = 'transferInProgress' | 'cannotLead' | 'noSucce
 export type StepResult =
   | { readonly code: 'ok' }
   /**
-   * The proposal was appended in `term`. If it had n commands, they got the indexes first .. first
-   * + n - 1. A membership change got the index `first`. The effects `apply` or `rejected` will
+   * The proposal was appended in `term`. If it had n commands, they got the n indexes that begin at
+   * `first`. A membership change got the index `first`. The effects `apply` or `rejected` will
    * later tell whether the entries were committed.
    */
   | { readonly code: 'proposed'; readonly first: LogIndex; readonly term: Term }

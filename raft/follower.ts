@@ -41,9 +41,11 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
     return ignored('its entries are not consecutive');
   const entriesError = validateEntries(entries);
   if (entriesError !== null) return ignored(entriesError);
+
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
   if (state.gapFetch !== 0) return ignored('its log is being read from storage');
+
   const last = plus(prevIndex, entries.length);
   if (prevIndex < state.commit) {
     // Committed entries are in every leader's log (paper figure 3, leader completeness), so only
@@ -57,6 +59,7 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
   } else {
     appendFromLeader(state, message.from, entries, last);
   }
+
   followCommit(state, message.commit, last);
   return OK;
 }
@@ -78,11 +81,13 @@ function appendFromLeader(
       truncateConfigurations(state, entry.index);
       writeTruncation(state.writes, entry.index);
     }
+
     log.append(entry);
     writeEntry(state.writes, entry);
     if (entry.kind === 'configuration')
       recordConfiguration(state, entry.index, decodeConfiguration(entry.data));
   }
+
   endRepair(state);
   acknowledge(state, leader, last);
 }
@@ -105,6 +110,7 @@ function contradicts(
 ): boolean {
   const known = state.log.termAt(prevIndex);
   if (known !== null && known !== prevTerm) return true;
+
   for (const entry of entries) {
     if (entry.index > state.commit) break;
     const term = state.log.termAt(entry.index);
@@ -136,6 +142,7 @@ function rejectAppend(state: RaftState, message: AppendRequest): StepResult {
 export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
+
   // A heartbeat's commit index covers only entries that this server has acknowledged. If that entry
   // is missing, the log has lost its tail (trap A6), and the server must neither count as healthy
   // nor vote.
@@ -146,6 +153,7 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
       `this server has acknowledged entry ${message.commit}, but does not have it: its tail is lost`,
     );
   }
+
   followCommit(state, message.commit, state.log.last);
   sendWhenDurable(state, {
     type: 'heartbeatResponse',
@@ -216,6 +224,7 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   ) {
     return ignored('the snapshot is invalid');
   }
+
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
   if (snapshot.index <= state.commit) {
@@ -223,10 +232,12 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
     return ignored('everything in it is committed here');
   }
   if (state.installing !== null) return ignored('another snapshot is being installed');
+
   const kept = state.gapFetch === 0 && log.termAt(snapshot.index) === snapshot.term;
   const known = kept ? configurationAt(state, snapshot.index) : null;
   if (known !== null && !sameConfiguration(known, snapshot.configuration))
     return ignored('its configuration is not the one at its index in this log');
+
   writeSnapshot(state.writes, snapshot, kept, state.commit);
   if (kept) log.compact(snapshot);
   else log.reset(snapshot);
@@ -234,9 +245,11 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   state.commit = snapshot.index;
   state.installing = { seq: state.writes.nextSeq, index: snapshot.index };
   endRepair(state);
+
   state.gapFetch = 0;
   state.applyFetch = 0;
   state.applyReady = [];
+
   rejectCovered(state);
   acknowledge(state, message.from, snapshot.index);
   return OK;

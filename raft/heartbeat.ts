@@ -17,6 +17,7 @@ export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerPr
   peer.commitSent = maxIndex(peer.commitSent, commit);
   const commitTerm =
     commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
+
   state.outbox.push({
     type: 'heartbeat',
     from: state.id,

@@ -60,6 +60,7 @@ export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept:
     'a snapshot carries the configuration at its index (trap A42): index',
     meta.index,
   );
+
   const later = kept ? configurations.filter((item) => item.index > meta.index) : [];
   configurations.splice(
     0,
@@ -89,7 +90,10 @@ function applyNewest(state: RaftState): void {
 const includesServer = (configuration: Configuration, server: ServerId): boolean =>
   members(configuration).includes(server);
 
-/** Returns whether `server` is missing from the committed configuration and from all later ones. */
+/**
+ * Returns whether `server` is missing from the committed configuration and from all later
+ * configurations.
+ */
 export function isExcluded(state: RaftState, server: ServerId): boolean {
   const { configurations, commit } = state;
   for (let i = configurations.length - 1; i >= 0; i -= 1) {

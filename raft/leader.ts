@@ -48,6 +48,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
   if (commands.length === 0) return ignored('nothing was proposed');
   // Proposals are rejected during a transfer, or the successor might never catch up with the log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
+
   // The limits are checked before appending, so that a single large proposal can exceed them
   // instead of being rejected for ever.
   if (
@@ -55,6 +56,7 @@ export function propose(state: RaftState, commands: readonly Uint8Array[]): Step
     role.uncommittedBytes >= options.maxUncommittedBytes
   )
     return BUSY;
+
   const first = plus(log.last, 1);
   for (const command of commands) appendAsLeader(state, role, 'command', command);
   trackProposed(state, first);
@@ -84,11 +86,13 @@ export function leaderTick(
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
+
   const silentTicks = tick - reachedByQuorum(state.configuration, state, getLastContact);
   if (silentTicks >= options.electionTicks + graceTicks) {
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
+
   for (const peer of leader.peers) {
     if (
       peer.state === 'snapshot' &&
@@ -96,6 +100,7 @@ export function leaderTick(
     )
       becomeProbe(peer, plus(peer.match, 1));
   }
+
   // A stall counts as a single tick on the leader, but the followers have been waiting for the
   // whole duration of the stall. So the leader sends heartbeats immediately.
   if (stalled || tick - leader.heartbeatAt >= options.heartbeatTicks) {
@@ -105,6 +110,7 @@ export function leaderTick(
     for (const peer of leader.peers)
       if (needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
   }
+
   advanceCatchUpRounds(state, leader);
   advanceChange(state, leader);
   return OK;
@@ -121,12 +127,14 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
     return OK;
   }
   if (peer === null || message.round > role.round) return ignored('no such heartbeat was sent');
+
   peer.lastContactAt = state.tick;
   peer.probeSent = false;
   if (message.round > peer.roundAcked) {
     peer.roundAcked = message.round;
     settleLeaderReads(state, role);
   }
+
   if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtHeartbeat) {
     // The peer has acknowledged no append since the last heartbeat, so the appends in flight may be
     // lost. The leader finds out by sending an empty append, which the peer will reject if the
@@ -146,6 +154,7 @@ export function onAppendResponse(state: RaftState, message: AppendResponse): Ste
   const peer = findPeer(role, message.from);
   if (peer === null) return ignored('not a member');
   if (message.matchIndex > log.last) return ignored('it acknowledges more than this log has');
+
   peer.lastContactAt = state.tick;
   if (message.accepted) onAccepted(state, role, peer, message);
   else onRejected(state, peer, message);
@@ -179,6 +188,7 @@ export function onTailLost(state: RaftState, message: TailLost): StepResult {
   if (peer === null) return ignored('not a member');
   peer.lastContactAt = state.tick;
   if (message.lastIndex >= peer.match) return ignored('it has lost nothing that it acknowledged');
+
   peer.match = NO_INDEX;
   peer.matchAtHeartbeat = NO_INDEX;
   if (peer.state !== 'snapshot') becomeProbe(peer, plus(message.lastIndex, 1));
@@ -195,6 +205,7 @@ function onRejected(state: RaftState, peer: FollowerProgress, message: AppendRes
     becomeProbe(peer, plus(peer.match, 1));
     return;
   }
+
   if (message.rejectedIndex !== peer.next - 1) return;
   const agreed = state.log.lastPossibleMatch(
     minIndex(message.hintIndex, plus(message.rejectedIndex, -1)),
@@ -212,6 +223,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
   let sharedFrom: LogIndex = NO_INDEX;
   let shared: Entry[] = [];
   const { log, options } = state;
+
   for (const peer of leader.peers) {
     while (canSend(state, peer)) {
       const before = plus(peer.next, -1);
@@ -219,6 +231,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
         startSnapshot(state, peer);
         break;
       }
+
       const beforeTerm = termBefore(state, peer, before);
       if (beforeTerm === null || (peer.next < log.first && peer.next <= log.last)) {
         peer.fetchNext = peer.next;
@@ -230,6 +243,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
         );
         break;
       }
+
       const to = sendLimit(state, peer);
       if (to < log.last) {
         const entries = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
@@ -237,6 +251,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
         recordSent(state, peer, entries);
         continue;
       }
+
       if (peer.next > log.last) shared = [];
       else if (sharedFrom !== peer.next || shared.length === 0)
         shared = log.slice(peer.next, log.last, options.maxAppendBytes);
@@ -244,6 +259,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
       sendAppend(state, peer, before, beforeTerm, shared);
       recordSent(state, peer, shared);
     }
+
     if (!options.commitWithTick && needsCommitIndex(state, peer))
       sendHeartbeat(state, leader, peer);
   }
@@ -258,17 +274,20 @@ export function onPeerFetched(
   peer.fetchId = 0;
   if (peer.state === 'snapshot' || peer.next !== peer.fetchNext)
     return ignored('the peer needs other entries by now');
+
   const head = entries[0];
   if (head === undefined) {
     startSnapshot(state, peer);
     return OK;
   }
+
   let rest = entries;
   if (head.index === peer.next - 1) {
     peer.knownIndex = head.index;
     peer.knownTerm = head.term;
     rest = entries.slice(1);
   }
+
   const before = plus(peer.next, -1);
   const beforeTerm = termBefore(state, peer, before);
   if (
@@ -277,9 +296,11 @@ export function onPeerFetched(
     plus(before, rest.length) > state.log.last
   )
     return ignored('these are not the requested entries');
+
   const to = sendLimit(state, peer);
   rest = rest.filter((entry) => entry.index <= to);
   if (rest.length === 0 || (peer.state === 'probe' && peer.probeSent)) return OK;
+
   sendAppend(state, peer, before, beforeTerm, rest);
   recordSent(state, peer, rest);
   const last = rest[rest.length - 1] as Entry;

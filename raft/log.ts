@@ -78,6 +78,7 @@ export class RaftLog {
   slice(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
     const start = this.#head + from - this.first;
     const end = this.#head + to - this.first + 1;
+
     let stop = start;
     let bytes = 0;
     while (stop < end) {
@@ -118,6 +119,7 @@ export class RaftLog {
     );
     const before = this.termAt(plus(from, -1));
     invariant(before !== null, 'the term before a truncation is known: from', from);
+
     for (let index = from; index <= this.last; index = plus(index, 1))
       this.bytes -= entryCost(this.entryAt(index));
     this.#tail.length = this.#head + from - this.first;
@@ -169,6 +171,7 @@ export class RaftLog {
       'prepended entries end where the tail begins: first',
       this.first,
     );
+
     for (const entry of entries) this.bytes += entryCost(entry);
     this.#tail = entries.concat(this.#head === 0 ? this.#tail : this.#tail.slice(this.#head));
     this.#head = 0;
@@ -190,9 +193,11 @@ export class RaftLog {
     const before = first === this.last + 1 ? this.lastTerm : this.entryAt(plus(first, -1)).term;
     for (let index = this.first; index < first; index = plus(index, 1))
       this.bytes -= entryCost(this.entryAt(index));
+
     this.#head += first - this.first;
     this.first = first;
     this.beforeTerm = before;
+
     if (this.#head * 2 > this.#tail.length) {
       this.#tail = this.#tail.slice(this.#head);
       this.#head = 0;

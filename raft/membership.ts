@@ -37,6 +37,7 @@ export function validateConfiguration(configuration: Configuration): string | nu
   if (voters.length === 0) return 'a configuration needs at least one voter';
   if (outgoing !== null && outgoing.length === 0)
     return 'a joint configuration needs at least one outgoing voter';
+
   for (const list of [voters, outgoing ?? [], learners, next?.voters ?? [], next?.learners ?? []]) {
     if (new Set(list).size !== list.length) return 'a configuration names a server twice';
     for (const server of list) {
@@ -46,6 +47,7 @@ export function validateConfiguration(configuration: Configuration): string | nu
   }
   if (learners.some((server) => voters.includes(server)))
     return 'a server is both voter and learner';
+
   if (next === null) return null;
   if (outgoing !== null) return 'a joint configuration cannot have a waiting change';
   if (next.voters.length === 0) return 'a waiting change needs at least one voter';
@@ -86,11 +88,14 @@ export function firstStep(
   const book = target.book ?? current.book;
   // Only the address book changes. If a change is waiting for new voters, it keeps waiting.
   if (hasTargetMembers(current, target)) return { ...current, book };
+
   const base = { ...current, book, learners: union(target.learners), next: null };
   if (sameServers(current.voters, target.voters)) return base;
+
   const next = { voters: union(target.voters), learners: union(target.learners) };
   const newVoters = next.voters.filter((server) => !current.voters.includes(server));
   if (newVoters.every(caughtUp)) return toJoint({ ...base, next });
+
   const learners = union(next.learners, newVoters).filter(
     (server) => !current.voters.includes(server),
   );
@@ -103,7 +108,7 @@ export function toJoint(waiting: Configuration): Configuration {
   return { ...waiting, voters, outgoing: waiting.voters, learners, next: null };
 }
 
-/** The final configuration after a joint one (C-new). */
+/** Returns the final configuration (C-new), which follows a joint configuration. */
 export const leaveJoint = (joint: Configuration): Configuration => ({
   ...joint,
   outgoing: null,

@@ -20,6 +20,7 @@ export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void
     }
     if (index <= state.commit) break;
   }
+
   leader.peers.sort((a, b) => a.server - b.server);
   for (const peer of leader.peers) updateCatchUp(state, peer);
 }

@@ -34,10 +34,13 @@ export interface FollowerProgress {
   matchAtHeartbeat: LogIndex;
   /** The tick at which the peer entered the state snapshot. */
   snapshotAt: number;
-  /** The pending fetch for this peer, or 0, and the value of `next` when it was requested. */
+  /**
+   * The id of the pending fetch for this peer (0 if there is none), and the value that `next` had
+   * when the fetch was requested.
+   */
   fetchId: number;
   fetchNext: LogIndex;
-  /** The term of an entry that is no longer in memory, known from a fetch. */
+  /** The index and term of an entry that is no longer in memory, as learned from a fetch. */
   knownIndex: LogIndex;
   knownTerm: Term;
   /**
@@ -115,6 +118,7 @@ export function advanceMatch(peer: FollowerProgress, match: LogIndex): boolean {
   if (match <= peer.match) return false;
   peer.match = match;
   if (peer.next <= match) peer.next = plus(match, 1);
+
   const { window } = peer;
   while (window.count > 0 && (window.last[window.head] as LogIndex) <= match) {
     window.bytes -= window.cost[window.head] as number;
@@ -155,6 +159,7 @@ export function addToWindow(
     window.last[i] = last;
     window.cost[i] = cost;
   }
+
   window.count += 1;
   window.bytes += cost;
 }

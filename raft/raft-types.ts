@@ -36,7 +36,7 @@ export interface RaftOptions {
   /** Limits of the appends in flight to one peer. */
   readonly maxInflightCount: number;
   readonly maxInflightBytes: number;
-  /** The most bytes of entries in one AppendRequest, but at least one entry. */
+  /** The maximum bytes of entries in one AppendRequest. A larger entry is sent on its own. */
   readonly maxAppendBytes: number;
   /** With this many uncommitted entries, or bytes, a leader rejects proposals with `busy`. */
   readonly maxUncommittedCount: number;
@@ -48,7 +48,7 @@ export interface RaftOptions {
    * that none of the leader's peers still needs.
    */
   readonly spareTailBytes: number;
-  /** The most bytes of entries in `apply` of one drain, but at least one entry. */
+  /** The maximum bytes of entries in `apply` per drain. A larger entry is delivered on its own. */
   readonly maxApplyBytes: number;
 }
 

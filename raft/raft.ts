@@ -253,10 +253,12 @@ function handle(state: RaftState, event: RaftEvent): StepResult {
 function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepResult {
   state.tick += 1;
   expireReads(state);
+
   if (state.role.name === 'leader') {
     expireTransfer(state, state.role);
     return leaderTick(state, state.role, stalled, graceTicks);
   }
+
   // The election timer does not run while this server's own term and vote are being written.
   if (!hardStateDurable(state.writes)) restartTimer(state);
   const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
@@ -269,6 +271,7 @@ function getIdleTicks(state: RaftState): number {
   if (role.name !== 'leader') return state.timerAt + options.electionTicks - tick;
   if (role.peers.length === 0) return Number.POSITIVE_INFINITY;
   if (role.transferTo !== NO_SERVER) return 1;
+
   const quorumAt = reachedByQuorum(state.configuration, state, getLastContact);
   return (
     Math.min(role.heartbeatAt + options.heartbeatTicks, quorumAt + options.electionTicks) - tick
@@ -282,12 +285,14 @@ function onMessage(state: RaftState, message: Message): StepResult {
   if (message.to !== state.id || message.from === state.id)
     return ignored('it is not for this server');
   if (message.term > MAX_TERM_OR_INDEX) return ignored('its term is too large');
+
   // These messages do not raise the term: a pre-vote names a term that may never begin, and the
   // others are handled by their own rules.
   if (message.type === 'preVoteRequest') return onPreVoteRequest(state, message);
   if (message.type === 'timeoutNow') return onTimeoutNow(state, message);
   if (message.type === 'membershipRequest') return onMembershipRequest(state, message);
   if (message.type === 'removed') return onRemoved(state, message);
+
   if (message.term > state.term) {
     if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state))
       return ignored('a leader is alive');
@@ -301,6 +306,7 @@ function onMessage(state: RaftState, message: Message): StepResult {
   } else if (message.term < state.term && message.type !== 'preVoteResponse') {
     return onStale(state, message);
   }
+
   switch (message.type) {
     case 'preVoteResponse':
       return onPreVoteResponse(state, message);
@@ -381,6 +387,7 @@ function onStale(state: RaftState, message: Message): StepResult {
  */
 function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
   if (!markPersisted(state, seq)) return ignored('already known to be durable');
+
   if (state.installing !== null && state.installing.seq <= seq) {
     const { index } = state.installing;
     state.installing = null;
@@ -388,6 +395,7 @@ function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
     state.delivered = index;
     state.applied = index;
   }
+
   countVotes(state);
   if (state.role.name === 'leader') advanceLeaderCommit(state, state.role);
   return OK;
@@ -411,6 +419,7 @@ function onFetched(state: RaftState, id: number, entries: readonly Entry[]): Ste
 function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
   const { log } = state;
   if (meta.index <= log.baseIndex) return ignored('already compacted further');
+
   invariant(
     meta.index <= state.applied && state.installing === null,
     'only what is applied is compacted: compacted, applied',
@@ -425,6 +434,7 @@ function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
     meta.term,
     known ?? 0,
   );
+
   rebaseConfigurations(state, meta, true);
   log.compact(meta);
   return OK;
@@ -435,6 +445,7 @@ function trimTail(state: RaftState, canApply: boolean): void {
   // If the shell cannot apply now, undelivered entries may be evicted too, and fetched later.
   const evictable = canApply ? state.delivered : state.commit;
   log.trim(minIndex(evictable, writes.durableIndex), options.maxTailBytes);
+
   let spare = minIndex(state.delivered, writes.durableIndex);
   if (role.name === 'leader') for (const peer of role.peers) spare = minIndex(spare, peer.match);
   log.trim(spare, options.spareTailBytes);
@@ -449,20 +460,24 @@ function fill(state: RaftState, effects: Effects, canApply: boolean): boolean {
   clear(effects.rejected);
   clear(effects.snapshots);
   if (state.halted) return false;
+
   startReads(state);
   if (state.role.name === 'leader') {
     replicateAll(state, state.role);
     advanceTransfer(state, state.role);
   }
+
   const write = issueWrite(state);
   if (write !== null) effects.writes.push(write);
   if (canApply) deliverCommitted(state, effects);
+
   move(state.outbox, effects.send);
   move(state.grants, effects.reads);
   move(state.fetches, effects.fetch);
   move(state.rejected, effects.rejected);
   move(state.snapshots, effects.snapshots);
   trimTail(state, canApply);
+
   return (
     write !== null ||
     effects.send.length > 0 ||

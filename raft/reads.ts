@@ -37,6 +37,7 @@ export function onReadIndexRequest(state: RaftState, message: ReadIndexRequest):
     respondToRead(state, message.from, message.context, false, NO_INDEX);
     return ignored(role.name === 'leader' ? 'too many reads are pending' : 'it does not lead');
   }
+
   role.reads.push({
     context: message.context,
     from: message.from,
@@ -51,6 +52,7 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
   const { role } = state;
   if (role.name !== 'follower' || role.leader !== message.from)
     return ignored('it was not asked for a read index');
+
   let resolved = 0;
   // One request may stand for several reads, and requests may be answered in any order.
   for (let i = 0; i < role.reads.length; i += 1) {
@@ -67,6 +69,7 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
     }
   }
   role.reads.length -= resolved;
+
   return resolved === 0 ? ignored('no read waits for this') : OK;
 }
 
@@ -80,6 +83,7 @@ export function startReads(state: RaftState): void {
   else if (role.name === 'follower') {
     const { reads } = role;
     if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== 0) return;
+
     state.forward += 1;
     for (let i = reads.length - 1; i >= 0 && (reads[i] as ForwardedRead).forward === 0; i -= 1)
       (reads[i] as ForwardedRead).forward = state.forward;
@@ -99,6 +103,7 @@ function startLeaderReads(state: RaftState, leader: Leader): void {
   // A leader does not know what is committed until it has committed an entry of its own term, so
   // the reads must wait until then (trap A44).
   if (state.commit < leader.first) return;
+
   startRound(state, leader);
   for (let i = reads.length - 1; i >= 0 && (reads[i] as LeaderRead).round === 0; i -= 1) {
     const read = reads[i] as LeaderRead;
@@ -112,6 +117,7 @@ function startLeaderReads(state: RaftState, leader: Leader): void {
 export function settleLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0) return;
+
   const reached = reachedByQuorum(state.configuration, state, getAckedRound);
   let done = 0;
   while (

@@ -46,12 +46,14 @@ export function onRemoved(state: RaftState, message: RemovalNotice): StepResult 
   const { index, configuration } = newestConfiguration(state);
   if (!members(configuration).includes(state.id))
     return ignored('already known, or this server has not been added yet');
+
   // If this server has a configuration after `message.index`, that configuration overrides the
   // notice. The exception is a configuration from an older term than the notice's, because such an
   // entry is going to be replaced.
   const isNewer =
     message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
   if (!isNewer) return ignored('this server has a later configuration that includes it');
+
   becomeFollower(state, state.term, NO_SERVER);
   state.removedAt = message.index;
   return OK;

@@ -117,6 +117,7 @@ export function onRepairResponse(
     return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)
     return ignored('it does not shorten a repair');
+
   state.repair = { index: lastIndex, term: state.repair.term };
   writeHardState(state.writes);
   endRepair(state);

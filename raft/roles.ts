@@ -86,12 +86,14 @@ export function becomeLeader(state: RaftState): Leader {
     state.vote,
   );
   invariant(mayCampaign(state), 'only a voter leads: term', state.term);
+
   const { log } = state;
   const next = plus(log.last, 1);
   let uncommittedBytes = 0;
   for (let index = plus(state.commit, 1); index < next; index = plus(index, 1)) {
     uncommittedBytes += entryCost(log.entryAt(index));
   }
+
   const role: Leader = {
     name: 'leader',
     peers: [],
@@ -118,6 +120,7 @@ export function castVote(state: RaftState, candidate: ServerId): void {
     state.vote,
     candidate,
   );
+
   if (state.vote === candidate) return;
   (state as Mutable).vote = candidate;
   writeHardState(state.writes);
@@ -155,6 +158,7 @@ function rejectUncommitted(state: RaftState): void {
     for (let index: LogIndex = from; index <= range.last; index = plus(index, 1)) {
       state.rejected.push({ index, term: range.term, reason: 'leadershipLost' });
     }
+
     if (range.first > commit) continue;
     range.last = minIndex(range.last, commit);
     proposed[kept++] = range;

@@ -23,6 +23,7 @@ import { createWriteQueue } from './write-queue.js';
 export function createState(init: RaftInit, options: RaftOptions): RaftState {
   const error = validateOptions(options) ?? validateInit(init);
   if (error !== null) throw new RangeError(`raft: ${error}`);
+
   const { snapshot, hardState } = init;
   const log = new RaftLog(snapshot.index, snapshot.term, init.lastIndex, init.lastTerm, init.tail);
   const commit = maxIndex(maxIndex(hardState.commit, init.applied), snapshot.index);
@@ -60,10 +61,12 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
     rejected: [],
     snapshots: [],
   };
+
   endRepair(state);
   for (const { index, configuration } of later) recordConfiguration(state, index, configuration);
   state.timerTicks = randomElectionTimeout(state);
   state.forward = randomBits(state) * CONTEXT_SPACING;
+
   const from = maxIndex(commit, (snapshot.index + 1) as LogIndex);
   if (log.first > commit + 1 || log.termAt(commit) === null)
     state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
@@ -80,6 +83,7 @@ function recoverConfigurations(init: RaftInit): [IndexedConfiguration, ...Indexe
   const found: [IndexedConfiguration, ...IndexedConfiguration[]] = [
     { index: snapshot.index, configuration: snapshot.configuration },
   ];
+
   for (const item of init.configurations ?? [])
     if (item.index > snapshot.index && item.index < tailFirst) found.push(item);
   for (const entry of tail)
@@ -100,6 +104,7 @@ function validateConfigurations({
       ? null
       : validateConfiguration(snapshot.configuration);
   if (first !== null) return first;
+
   if (configurations === undefined && tail.length < lastIndex - snapshot.index)
     return 'the tail is not the whole log, so its configurations are needed';
   let index = 0;
@@ -110,6 +115,7 @@ function validateConfigurations({
     const error = validateConfiguration(item.configuration);
     if (error !== null) return `at ${index}: ${error}`;
   }
+
   for (const entry of tail) {
     const error = entry.kind === 'configuration' ? validateConfigurationEntry(entry) : null;
     if (error !== null) return `entry ${entry.index}: ${error}`;
@@ -140,8 +146,10 @@ function validateOptions(options: RaftOptions): string | null {
     if (!Number.isSafeInteger(value) || (value as number) < 1)
       return `option ${name} must be a whole number of 1 or more, got ${String(value)}`;
   }
+
   for (const name of Object.keys(options))
     if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
+
   if (options.electionTicks < 2)
     return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
   if (options.heartbeatTicks >= options.electionTicks) {
@@ -153,6 +161,7 @@ function validateOptions(options: RaftOptions): string | null {
 function validateInit(init: RaftInit): string | null {
   const malformed = validateInitShape(init);
   if (malformed !== null) return malformed;
+
   const { hardState, snapshot, tail, lastIndex, lastTerm, applied } = init;
   if (snapshot.index === 0 && snapshot.term !== 0) return 'a snapshot at index 0 has term 0';
   if (lastIndex < snapshot.index)
@@ -168,6 +177,7 @@ function validateInit(init: RaftInit): string | null {
   }
   if (applied < snapshot.index || applied > lastIndex)
     return `applied is ${applied}, not within ${snapshot.index} to ${lastIndex}`;
+
   if (tail.length > lastIndex - snapshot.index) return 'the tail reaches below the snapshot';
   let index = lastIndex - tail.length;
   let newest: number = index === snapshot.index ? snapshot.term : 0;
@@ -179,5 +189,6 @@ function validateInit(init: RaftInit): string | null {
   }
   if (tail.length > 0 && newest !== lastTerm)
     return `lastTerm is ${lastTerm}, but the tail ends with term ${newest}`;
+
   return validateConfigurations(init);
 }

@@ -164,7 +164,10 @@ export interface RaftState {
   random: number;
   proposed: ProposedRange[];
   nextFetchId: number;
-  /** The pending fetch of entries to apply, or 0, and its result. */
+  /**
+   * The id of the pending fetch of entries to apply (0 if there is none), and the entries that the
+   * fetch has returned.
+   */
   applyFetch: number;
   applyReady: readonly Entry[];
   /**

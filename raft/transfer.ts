@@ -23,11 +23,13 @@ export function onTransferLeadership(state: RaftState, to: ServerId): StepResult
           `leadership is being handed to server ${role.transferTo} already`,
         );
   }
+
   const successor = to === NO_SERVER ? pickSuccessor(state, role) : to;
   if (successor === NO_SERVER)
     return reject('noSuccessor', 'no other voter keeps up with this leader');
   const error = validateSuccessor(state, role, successor);
   if (error !== null) return reject('cannotLead', error);
+
   role.transferTo = successor;
   role.transferDeadline = state.tick + state.options.electionTicks;
   role.transferRound = NO_ROUND;
@@ -45,12 +47,14 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
     endTransfer(leader);
     return;
   }
+
   // Everything must be committed, too, so that the outcome of all proposals is known before this
   // leader steps down.
   if (peer.match !== state.log.last || state.commit !== state.log.last) return;
   // If TimeoutNow was sent already, and the successor has since acknowledged a later heartbeat in
   // this term, then the message was lost and must be sent again.
   if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
+
   leader.transferRound = leader.round;
   state.outbox.push({ type: 'timeoutNow', from: state.id, to: peer.server, term: state.term });
 }

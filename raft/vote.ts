@@ -46,6 +46,7 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
     term: state.term,
     granted,
   });
+
   // Give up this server's own pre-vote. If two concurrent pre-votes both succeed, the real vote is
   // split, which costs syncs and an election timeout.
   if (granted && state.role.name === 'preCandidate' && state.role.votes === null)
@@ -62,11 +63,13 @@ export function onVoteRequest(state: RaftState, message: VoteRequest): StepResul
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.
   if (state.role.name === 'leader' || state.repair !== null) return rejectVote(state, message);
+
   // The logs are compared even if this server has already voted for the candidate, which may have
   // restarted with a shorter log since (trap A14).
   const free = state.vote === NO_SERVER || state.vote === message.from;
   if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))
     return rejectVote(state, message);
+
   if (state.role.name !== 'follower') becomeFollower(state, state.term, NO_SERVER);
   castVote(state, message.from);
   restartTimer(state);

@@ -55,6 +55,7 @@ export function writeTruncation(writes: WriteQueue, from: LogIndex): void {
     (writes.entries[writes.entries.length - 1] as Entry).index >= from
   )
     writes.entries.pop();
+
   writes.dirty = true;
   writes.truncateFrom = writes.truncateFrom === null ? from : minIndex(writes.truncateFrom, from);
   limitDurable(writes, plus(from, -1));
@@ -73,6 +74,7 @@ export function writeSnapshot(
   const after = plus(snapshot.index, 1);
   writes.dirty = true;
   writes.snapshot = snapshot;
+
   if (kept) {
     writes.entries = writes.entries.filter((entry) => entry.index >= after);
     if (writes.truncateFrom !== null) writes.truncateFrom = maxIndex(writes.truncateFrom, after);
@@ -94,6 +96,7 @@ function limitDurable(writes: WriteQueue, last: LogIndex): void {
 export function issueWrite(state: RaftState): WriteRequest | null {
   const { writes } = state;
   if (!writes.dirty) return null;
+
   const seq = writes.nextSeq;
   let hardState: HardState | null = null;
   if (writes.hardDirty || writes.commitWritten !== state.commit) {
@@ -109,6 +112,7 @@ export function issueWrite(state: RaftState): WriteRequest | null {
     entries: writes.entries,
     snapshot: writes.snapshot,
   };
+
   writes.issued.push({ seq, last: state.log.last, tick: state.tick });
   writes.nextSeq = (seq + 1) as WriteSeq;
   writes.dirty = false;
@@ -134,6 +138,7 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   );
   if (seq <= writes.persistedSeq) return false;
   writes.persistedSeq = seq;
+
   let completed = 0;
   while (
     completed < writes.issued.length &&
@@ -146,6 +151,7 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
     completed += 1;
   }
   writes.issued.splice(0, completed);
+
   let released = 0;
   while (released < writes.held.length && (writes.held[released] as { seq: WriteSeq }).seq <= seq) {
     const { message } = writes.held[released] as { message: Message };
@@ -184,10 +190,12 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
     hintIndex: 0 as LogIndex,
     hintTerm: 0 as Term,
   };
+
   if (match <= writes.durableIndex && hardStateDurable(writes) && state.installing === null) {
     state.outbox.push(message);
     return;
   }
+
   const seq = newestSeq(writes);
   const newest = writes.held[writes.held.length - 1];
   // Appends in the same write are acknowledged together.
@@ -202,6 +210,7 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
     if (newest.message.matchIndex < match) newest.message = message;
     return;
   }
+
   hold(writes, seq, message);
 }
 
@@ -212,6 +221,7 @@ function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
     seq,
     writes.persistedSeq,
   );
+
   let i = writes.held.length;
   while (i > 0 && (writes.held[i - 1] as { seq: WriteSeq }).seq > seq) i -= 1;
   if (i === writes.held.length) writes.held.push({ seq, message });

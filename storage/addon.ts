@@ -27,6 +27,7 @@ export function pinAddon(): void {
   if (isMainThread || noDelete === undefined) return;
   // Bun and Deno never unload an addon.
   if ('bun' in process.versions || 'deno' in process.versions) return;
+
   for (const file of Object.keys(createRequire(import.meta.filename).cache))
     if (ADDON_FILE.test(file))
       process.dlopen({ exports: {} }, file, constants.dlopen.RTLD_LAZY | noDelete);

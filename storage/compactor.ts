@@ -15,7 +15,7 @@ interface KeyRange {
 }
 
 /**
- * The first bytes of a key name the kind of its record, such as finished tasks. This is how many.
+ * How many bytes at the start of a key name the kind of its record, such as finished tasks.
  */
 const KIND_BYTES = 7;
 const TABLES_PER_SLICE = 8;
@@ -82,6 +82,7 @@ export class Compactor {
    */
   async run(): Promise<void> {
     if (this.#deleted.size === 0) return;
+
     for (const [kind, range] of [...this.#deleted]) {
       this.#deleted.delete(kind);
       let { first } = range;
@@ -90,6 +91,7 @@ export class Compactor {
         first = last;
       }
     }
+
     // LevelDB turns a write buffer into a table that holds both the values and their deletions. If
     // that table lands in the last level, LevelDB rewrites it only when a newer table overlaps it.
     // This last compaction also deletes the old files that an iterator kept open.
@@ -107,6 +109,7 @@ export class Compactor {
       // Let LevelDB's automatic compactions shrink level 1 first, because manual compactions would
       // displace them.
       this.#levelBytes(1) > LEVEL_1_BYTES;
+
     while (this.#isOpen && isBlocked()) await sleep(POLL_MS);
     if (this.#isOpen) await this.#database.compactRange(first, last);
   }
@@ -128,6 +131,7 @@ export class Compactor {
           'latin1',
         ),
     );
+
     const inside = starts
       .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
       .sort(Buffer.compare);

@@ -93,6 +93,7 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
     await createDirectory(path);
     const names = (await fsp.readdir(path)).filter((name) => !isIgnored(name));
     const directory = { path, databasePath: join(path, DATABASE), damage: null };
+
     if (names.includes(CREATING)) return { ...directory, isNew: true };
     if (names.includes(POSITION)) {
       let damage: string | null = null;
@@ -102,6 +103,7 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
         damage = `${path} holds a position file but no database folder ${DATABASE}/`;
       return { ...directory, isNew: false, damage };
     }
+
     if (names.length > 0 && names.every((name) => STORAGE_FILES.includes(name)))
       throw unrepairable(
         damaged(`${path} holds a database but no position file`),
@@ -116,6 +118,7 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
         `${path} ${description} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
       );
     }
+
     // An operator may have created the directory with wider permissions. If it is a volume that
     // belongs to another user, it keeps its permissions.
     await fsp.chmod(path, 0o700).catch(() => {});
@@ -156,6 +159,7 @@ export async function prepareLockDirectory(directory: DataDirectory): Promise<st
   const path = join(directory.path, LOCK);
   await fsp.rm(path, { recursive: true, force: true });
   await fsp.mkdir(path);
+
   const linked = await fsp.link(join(directory.databasePath, 'LOCK'), join(path, 'LOCK')).then(
     () => true,
     (error: NodeJS.ErrnoException) => {
@@ -205,6 +209,7 @@ export async function finishCreation(directory: DataDirectory): Promise<void> {
 export async function createDirectory(path: string): Promise<void> {
   const missing: string[] = [];
   for (let level = path; !(await exists(level)); level = dirname(level)) missing.push(level);
+
   for (const level of missing.reverse()) {
     // Programs on this machine must not read the data, which includes the variables of other tasks.
     await fsp.mkdir(level, level === path ? 0o700 : 0o777).catch((error: NodeJS.ErrnoException) => {

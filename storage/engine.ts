@@ -79,6 +79,7 @@ class Engine implements Storage {
     this.#slotSequence = opened.slotSequence;
     this.#nextSlot = opened.nextSlot;
     this.#nextGeneration = opened.nextGeneration;
+
     const { identity, firstBoot, head, tail, configurations, damage } = opened;
     this.recovered = {
       identity,
@@ -93,6 +94,7 @@ class Engine implements Storage {
       applied: head.applied,
       damage,
     };
+
     this.#sweeper = new Sweeper(device, (error) =>
       this.#fail('Deleting old records failed', error),
     );
@@ -116,6 +118,7 @@ class Engine implements Storage {
   write(batch: StorageBatch): Promise<void> {
     const failure = this.#unavailableError();
     if (failure !== null) return Promise.reject(failure);
+
     try {
       assert(this.#pendingWrite === null, 'one write at a time');
       const plan = planWrite(this.#head, batch, (index) => this.#recordAt(index));
@@ -134,6 +137,7 @@ class Engine implements Storage {
     const encoder = this.#encoder;
     const before = this.#head;
     const records = this.#device.batch();
+
     for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1)
       records.delete(logKey(index));
     let hash = plan.hashBeforeNew;
@@ -142,6 +146,7 @@ class Engine implements Storage {
       records.put(key, encoder.encodeEntry(key, entry, hash));
       hash = encoder.checksum;
     }
+
     if (plan.includeState) {
       for (const change of batch.state) {
         const key = stateKey(before.generation, change.key);
@@ -149,6 +154,7 @@ class Engine implements Storage {
         else records.put(key, encoder.encode(key, change.value));
       }
     }
+
     const head: Head = {
       sequence: before.sequence + 1,
       previousHash: this.#headHash,
@@ -164,11 +170,13 @@ class Engine implements Storage {
     };
     records.put(HEAD_KEY, encoder.encodeText(HEAD_KEY, serializeHead(head)));
     const headHash = encoder.checksum;
+
     const acknowledged = { sequence: before.sequence, hash: this.#headHash };
     const position = {
       ...settledPosition(head, headHash, this.#slotSequence + 1, this.#device.boot),
       acknowledged,
     };
+
     // The two writes run in parallel. A batch is acknowledged only when both have succeeded.
     // An async function also turns a synchronous throw of the device into a rejection.
     const write = async (): Promise<unknown> =>
@@ -187,6 +195,7 @@ class Engine implements Storage {
     this.#pendingWrite = null;
     this.#head = head;
     this.#headHash = headHash;
+
     if (stage !== null) {
       stage.state = 'live';
       this.#stages.delete(stage);
@@ -245,6 +254,7 @@ class Engine implements Storage {
     const { base, lastIndex } = this.#head;
     const end = Math.min(to, lastIndex + 1);
     if (from <= base.index || from >= end) return [];
+
     const entries: Entry[] = [];
     let bytes = 0;
     let previousHash: number | null = null;
@@ -252,6 +262,7 @@ class Engine implements Storage {
       ...toRange(logKey(from), logKey(end), Math.min(maxBytes, PAGE_BYTES)),
       limit: end - from,
     };
+
     for await (const page of readPages(
       this.#device.pages(range, null),
       `log entries ${from} to ${end - 1}`,
@@ -265,12 +276,14 @@ class Engine implements Storage {
           throw damaged(
             `Log entry ${expected} does not follow the entry before it: the hash chain is broken`,
           );
+
         if (entries.length > 0 && bytes + record.dataBytes > maxBytes) return entries;
         entries.push(toEntry(record));
         bytes += record.dataBytes;
         previousHash = record.hash;
       }
     }
+
     if (from + entries.length !== end)
       throw damaged(`Log entry ${from + entries.length} is missing`);
     return entries;
@@ -296,6 +309,7 @@ class Engine implements Storage {
     const {
       identity: { clusterId, incarnation },
     } = this.recovered;
+
     const view = device.readView();
     // Read the head from the view and not from memory, because the view may already include the
     // pending batch.
@@ -305,6 +319,7 @@ class Engine implements Storage {
       generationEnd(head.generation),
       PAGE_BYTES,
     );
+
     // The same id always means the same state, because the incarnation identifies the directory,
     // and the sequence identifies a batch within that directory.
     const id = `${incarnation}/${head.sequence}`;
@@ -317,6 +332,7 @@ class Engine implements Storage {
       (gte) => readPages(records.pages({ ...range, gte }, view), 'the state'),
       mapValue,
     );
+
     let closed: Promise<void> | null = null;
     return {
       meta,
@@ -348,6 +364,7 @@ class Engine implements Storage {
       meta.index,
       this.#head.applied.index,
     );
+
     const generation = this.#nextGeneration;
     this.#nextGeneration += 1;
     const stage = new Stage(

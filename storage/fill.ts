@@ -33,10 +33,12 @@ export async function fillDirectory(
       'storageOpenFailed',
       `${directory.path} holds the data of a manager already. Nothing was changed: choose an empty directory`,
     );
+
   const filling = join(directory.path, UNFINISHED);
   const names = [DATABASE, POSITION];
   for (const name of [UNFINISHED, ...names])
     await fsp.rm(join(directory.path, name), { recursive: true, force: true });
+
   try {
     const storage = await openLevelStorage({ ...options, directory: filling, maxTailBytes: 0 });
     try {
@@ -48,6 +50,7 @@ export async function fillDirectory(
   } finally {
     await fsp.rm(filling, { recursive: true, force: true });
   }
+
   await syncPath(directory.path);
   await finishCreation(directory);
 }

@@ -12,7 +12,7 @@ import { damaged, decodeRecord, encodeRecord, readChecksum, writeUint53 } from '
 export interface Head {
   /** Counts synced batches of this directory: 1, 2, 3, ... */
   readonly sequence: number;
-  /** The checksum of the head before this one; 0 for the first. */
+  /** The checksum of the previous head, or 0 for the first head. */
   readonly previousHash: number;
   readonly hardState: HardState;
   readonly base: SnapshotMeta;

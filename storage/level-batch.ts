@@ -27,6 +27,7 @@ export function createBatches(
     const operations: Operation[] = [];
     let scratch: Buffer | null = null;
     let usedBytes = 0;
+
     const copy = (value: Uint8Array): Buffer => {
       if (usedBytes + value.length > SCRATCH_BYTES) return Buffer.from(value);
       if (scratch === null) {
@@ -37,6 +38,7 @@ export function createBatches(
       usedBytes += value.length;
       return scratch.subarray(usedBytes - value.length, usedBytes);
     };
+
     return {
       put(key, value) {
         operations.push({ type: 'put', key: Buffer.from(key), value: copy(value) });

@@ -96,6 +96,7 @@ export const requireUnlocked = (path: string): Promise<void> =>
 /** Like `requireUnlocked`, but writes nothing in the directory, whose disk may be read-only. */
 export async function probeLock(path: string): Promise<void> {
   if (isOpenExclusively(join(path, DATABASE, 'LOCK'))) throw locked(path);
+
   let databasePath: string | undefined;
   try {
     const lockFile = await fsp.realpath(resolve(path, DATABASE, 'LOCK'));
@@ -117,6 +118,7 @@ async function withLock<Result>(
   work: () => Promise<Result>,
 ): Promise<Result> {
   if (isOpenExclusively(join(directory.databasePath, 'LOCK'))) throw locked(directory.path);
+
   let lock: Database | null = null;
   try {
     const databasePath = await prepareLockDirectory(directory);
@@ -160,6 +162,7 @@ async function openLevelDevice(
       throw error instanceof StorageError ? error : openFailed(directory.path, error);
     });
   }
+
   try {
     if (position !== null) {
       // The identity is checked first, because LevelDB changes its files as soon as it is opened.
@@ -168,6 +171,7 @@ async function openLevelDevice(
         if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
         return error;
       });
+
       const database =
         opened instanceof StorageError
           ? await replaceDatabase(directory, position, options, opened)
@@ -181,6 +185,7 @@ async function openLevelDevice(
         opened instanceof StorageError ? null : opened.droppedTail,
       );
     }
+
     return new LevelDevice(
       directory,
       await createDatabase(directory, options),
@@ -201,11 +206,13 @@ async function openChecked(
   owner: Owner,
 ): Promise<{ readonly database: Database; readonly droppedTail: DroppedTail | null }> {
   if (directory.damage !== null) throw damaged(directory.damage);
+
   const newest = newestPosition(position);
   const slots = { slots: position.slots, note: position.note, boot: readBootId() };
   const isComplete = (head: Head) => newest !== null && hasAllEntries(head, newest, slots);
   const acknowledged = newest?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
   const findTails = () => checkFiles(directory, acknowledged);
+
   // Tails are dropped only while holding the lock. Without the lock, what looks like a torn tail
   // may be a write that another process is making.
   const droppedTail =
@@ -229,6 +236,7 @@ async function replaceDatabase(
 ): Promise<Database> {
   const failure = checkCanRebuild(position, cause, options);
   if (failure !== null) throw failure;
+
   return withLock(directory, async () => {
     if (directory.damage === null) await markDamaged(directory, describeDamage(cause));
     await quarantineDatabase(directory);
@@ -265,6 +273,7 @@ async function openDatabase(
     ...sizes,
     createIfMissing,
   });
+
   try {
     await database.open();
     return database;
@@ -288,6 +297,7 @@ async function checkFiles(directory: DataDirectory, acknowledged: number): Promi
       },
     );
     if (typeof found !== 'string') return found;
+
     // This process does not hold the lock yet. If another process has changed the files meanwhile,
     // check them again. Opening the database will then fail with storageLocked.
     const after = await readManifestVersion(directory);

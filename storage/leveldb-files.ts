@@ -49,11 +49,13 @@ export async function inspectFiles(
   const { records, tail } = readLog(await fsp.readFile(join(path, file)));
   const manifest = parseManifest(records);
   if (manifest === null) return `${file} cannot be read, although its checksums are valid`;
+
   const names = await fsp.readdir(path);
   // LevelDB deletes the files that an edit replaces only after it has synced the edit.
   const needed = [...manifest.tables.keys(), toFileName(manifest.logNumber, 'log')];
   if (tail !== null && (tail.records.length > 0 || !needed.every((name) => names.includes(name))))
     return `${file} does not match its checksums`;
+
   // PERF: one buffer serves all tables, because fresh memory costs more time than the read.
   const buffer = allocatePages(
     [...manifest.tables.values()].reduce((most, { bytes }) => Math.max(most, bytes), 0),
@@ -66,6 +68,7 @@ export async function inspectFiles(
     const description = findBlockDamage(table);
     if (description !== null) return `table file ${name}: ${description}`;
   }
+
   const found = await inspectLogs(
     path,
     selectLogs(names, manifest.logNumber),
@@ -108,6 +111,7 @@ async function inspectLogs(
   const logs = await Promise.all(
     files.map(async (file) => ({ file, ...readLog(await fsp.readFile(join(path, file))) })),
   );
+
   const tails: TornTail[] = [];
   for (const [index, { file, tail }] of logs.entries()) {
     if (tail === null) continue;
@@ -116,6 +120,7 @@ async function inspectLogs(
     const last = findHeads(before).at(-1) ?? (await readTableHead(path, manifest));
     if (last === undefined) return damage;
     const head = toHead(last);
+
     // Space that was never written can still show the records of a deleted file. Those records are
     // older, so they are ignored.
     const following = tail.records.filter(
@@ -125,6 +130,7 @@ async function inspectLogs(
     // sync. So the pending batch may be intact behind a torn batch, but nothing can follow the
     // pending batch.
     if (following.slice(0, -1).some(hasPut)) return damage;
+
     const newer = findHeads(logs.slice(index + 1).flatMap(({ records }) => records)).map(toHead);
     if (
       [...findHeads(following).map(toHead), ...newer.slice(0, 1)].some(
@@ -132,6 +138,7 @@ async function inspectLogs(
       )
     )
       return damage;
+
     // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
     // the next file, then the tail held either deletions or a part of a snapshot.
     const isNeeded =

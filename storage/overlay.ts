@@ -31,6 +31,7 @@ export class Overlay implements Pick<Device, 'get' | 'pages'> {
     const changes = this.#changes.filter(
       ([key]) => Buffer.compare(key, range.gte) >= 0 && Buffer.compare(key, range.lt) < 0,
     );
+
     let next = 0;
     for await (const page of this.#device.pages(range, view)) {
       const merged: Change[] = [];
@@ -47,6 +48,7 @@ export class Overlay implements Pick<Device, 'get' | 'pages'> {
       }
       yield merged.filter(isPresent);
     }
+
     yield changes.slice(next).filter(isPresent);
   }
 }

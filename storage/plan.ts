@@ -15,7 +15,7 @@ export interface WritePlan {
   readonly baseHash: number;
   /** New log entries, without a gap. */
   readonly entries: readonly Entry[];
-  /** The checksum of the record before the first new one. */
+  /** The checksum of the record that precedes the first new entry. */
   readonly hashBeforeNew: number;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
@@ -188,6 +188,7 @@ class LogModel {
       this.lastIndex,
     );
     if (from > this.lastIndex) return;
+
     this.changed = true;
     if (from >= this.#firstNew) {
       this.#entries.length = from - this.#firstNew;
@@ -217,6 +218,7 @@ class LogModel {
       meta.index,
       this.base.index,
     );
+
     if (meta.index <= this.lastIndex && this.#termAt(meta.index) === meta.term) {
       this.compact(meta);
     } else {

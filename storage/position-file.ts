@@ -59,6 +59,7 @@ export class PositionFile {
       throw new RangeError(
         `the cluster id is too long: the identity takes ${identityBytes.byteLength} bytes`,
       );
+
     await writeFileDurably(join(directory.path, POSITION), content);
     return PositionFile.open(directory);
   }
@@ -73,6 +74,7 @@ export class PositionFile {
         HARD_STATE_UNKNOWN,
       );
     }
+
     const syncedFile = new SyncedFile(path);
     const bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
     return new PositionFile(syncedFile, bufferedFile, content, identityBytes);

@@ -103,6 +103,7 @@ export function decodePosition(bytes: Uint8Array | null): Position | null {
     getUint53(view, 0) === 0
   )
     return null;
+
   return {
     slotSequence: getUint53(view, 0),
     acknowledged: { sequence: getUint53(view, 8), hash: view.getUint32(16) },

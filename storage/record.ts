@@ -167,6 +167,7 @@ export function decodeLogRecord(key: Uint8Array, value: Uint8Array): LogRecord {
     throw damaged(
       `The ${describeKey(key)} is ${body.byteLength} bytes long, shorter than its header`,
     );
+
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   return {
     index: getUint53(view, 0),
@@ -189,6 +190,7 @@ export function toEntry(record: LogRecord): Entry {
       error,
     );
   }
+
   if (
     entry.index !== record.index ||
     entry.term !== record.term ||

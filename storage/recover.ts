@@ -108,14 +108,17 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
       throw damaged('The identity record is missing, though first boot was completed here');
     return firstBoot(device, options);
   }
+
   const identityBytes = decodeRecord(IDENTITY_KEY, encodedIdentity);
   // The first boot was interrupted. Nothing was acknowledged yet, so the first boot can start
   // again.
   if (device.identityBytes === null) return firstBoot(device, options);
+
   const identity = checkIdentity(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
   const log = await checkLog(device, head, options.maxTailBytes);
   await verifyState(device, head, options.visitState?.());
+
   return {
     identity,
     firstBoot: false,
@@ -134,6 +137,7 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<OpenRe
   const existing = device.get(HEAD_KEY, null);
   if (existing !== undefined && decodeHead(existing).sequence !== 1)
     throw damaged('First boot is marked as unfinished, but the database holds later writes');
+
   const identity: StorageIdentity = {
     clusterId: options.clusterId,
     serverId: options.serverId,
@@ -153,6 +157,7 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<OpenRe
     applied: base,
     generation: 1,
   };
+
   await device.initialize(identityBytes);
   const encoded = encodeHead(head);
   const batch = device.batch();
@@ -162,6 +167,7 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<OpenRe
   const hash = headHash(encoded);
   await device.writeSlot(0, encodePosition(settledPosition(head, hash, 2, device.boot)));
   await device.initialized();
+
   return {
     identity,
     firstBoot: true,
@@ -197,6 +203,7 @@ export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
   } catch (error) {
     throw damaged('The identity cannot be read, although its checksum is valid', error);
   }
+
   checkFormatVersion(identityBytes.formatVersion);
   return {
     clusterId: identityBytes.clusterId,
@@ -254,6 +261,7 @@ function checkHead(device: Device): {
   if (encoded === undefined) throw damaged('The head record is missing');
   const head = decodeHead(encoded);
   const hash = headHash(encoded);
+
   const newest = newestPosition(device);
   if (newest === null) throw damaged('Neither slot of the position file can be read');
   if (!isHeadConsistent(head, hash, newest, device)) {
@@ -268,6 +276,7 @@ function checkHead(device: Device): {
         `acknowledged, and batch ${newest.next.sequence} led to log entry ${newest.lastIndex} in term ${newest.term}. Acknowledged writes were lost, or an old copy was put in place`,
     );
   }
+
   if (head.base.index > head.applied.index || head.applied.index > head.lastIndex) {
     throw damaged(
       `The head record says base ${head.base.index}, applied ${head.applied.index}, last entry ${head.lastIndex}: these contradict each other`,
@@ -300,6 +309,7 @@ async function checkLog(
   let index = head.base.index as number;
   let hash = head.baseHash;
   let term = head.base.term as number;
+
   const all = toRange(logKey(head.base.index + 1), LOG_END);
   for await (const page of readAhead(readPages(device.pages(all, null), 'the log'))) {
     for (const [key, value] of page) {
@@ -320,13 +330,16 @@ async function checkLog(
         throw damaged(
           `Log entry ${record.index} has term ${record.term}, less than the term ${term} of the entry before it`,
         );
+
       ({ index, hash, term } = record);
       if (entryKind(record.encoded) === 'configuration')
         configurations.push(toConfiguration(record));
+
       dataBytes += record.dataBytes;
       const hasGrown = dataBytes > (logSizes.at(-1)?.dataBytes ?? 0) * SAMPLE_GROWTH;
       if (index === head.applied.index || (index < head.applied.index && hasGrown))
         logSizes.push({ index: index as LogIndex, term: term as Term, dataBytes });
+
       tail.push(record);
       tailBytes += record.dataBytes;
       while (tailBytes > maxTailBytes && tailFrom < tail.length - 1) {
@@ -334,9 +347,11 @@ async function checkLog(
         tailFrom += 1;
       }
     }
+
     tail.splice(0, tailFrom);
     tailFrom = 0;
   }
+
   if (index !== head.lastIndex || hash !== head.lastHash || term !== head.lastTerm) {
     throw damaged(
       `The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`,

@@ -74,6 +74,7 @@ export async function repairDevice(
   if (identityBytes === null)
     throw unrepairable(cause, 'the position file says that nothing was ever acknowledged here');
   if (newest === null) throw unrepairable(cause, HARD_STATE_UNKNOWN);
+
   const damage = device.damage ?? describeDamage(cause);
   const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
   const isConsistent = found !== null && isHeadConsistent(found.head, found.hash, newest, device);
@@ -84,6 +85,7 @@ export async function repairDevice(
     const problem = validateSlots(device);
     if (problem !== null) throw unrepairable(cause, problem);
   }
+
   const old = found?.head ?? null;
   const { hardState, lost } = isConsistent
     ? repairBoundsFromHead((found as StoredHead).head)
@@ -91,6 +93,7 @@ export async function repairDevice(
   const before = isConsistent
     ? { sequence: (found as StoredHead).head.sequence, hash: (found as StoredHead).hash }
     : newest.next;
+
   const kept =
     old !== null && (await isStateIntact(device, old)) ? await findIntactLog(device, old) : null;
   // If the head and the end of the log are both intact, no acknowledged entry is missing.
@@ -125,17 +128,20 @@ export async function repairDevice(
     generation: kept === null ? (await newestGeneration(device)) + 1 : (old as Head).generation,
     damage: repair === null ? null : (old?.damage ?? damage),
   };
+
   const encoded = encodeHead(head);
   const batch = device.batch();
   for (const index of await findStrayRecords(device, head)) batch.delete(logKey(index));
   batch.put(IDENTITY_KEY, encodeRecord(IDENTITY_KEY, identityBytes));
   batch.put(HEAD_KEY, encoded);
   await batch.write(true);
+
   const slotSequence = newest.slotSequence + 1;
   await device.writeSlot(
     slotToOverwrite(device),
     encodePosition(settledPosition(head, headHash(encoded), slotSequence, device.boot)),
   );
+
   // If a tail was dropped, the repair is not finished yet, because `recordDroppedTail` follows.
   if (device.droppedTail == null) await device.repaired();
 }
@@ -163,6 +169,7 @@ export async function recordDroppedTail(
   const { head: old, slotSequence, nextSlot } = opened;
   const newest = newestPosition(device) as Position;
   const { hardState: given, lost } = repairBoundsFromPosition(newest, device);
+
   const { voters, outgoing } = (opened.configurations.at(-1) ?? old.base).configuration;
   // A cluster with one or two voters cannot elect a leader without this server, and each of its
   // voters has every committed entry.
@@ -170,6 +177,7 @@ export async function recordDroppedTail(
   const needsProof = isInDoubt && !isInEveryQuorum;
   const problem = needsProof ? validateSlots(device) : null;
   if (problem !== null) throw unrepairable(damaged(`The manager has ${description}`), problem);
+
   const own = repairBoundsFromHead(old).lost;
   const mark =
     needsProof && !hasAllEntries(old, newest, device)
@@ -178,6 +186,7 @@ export async function recordDroppedTail(
           term: term(Math.max(lost.term, own.term)),
         }
       : null;
+
   const head: Head = {
     ...old,
     sequence: old.sequence + 1,
@@ -191,6 +200,7 @@ export async function recordDroppedTail(
   };
   const encoded = encodeHead(head);
   const hash = headHash(encoded);
+
   // The slot is written first, because the old slot may name another head with this sequence
   // number. If there is a mark, the new slot names a different end of the log, so that the next
   // open will also set the mark if the process crashes here.
@@ -202,10 +212,12 @@ export async function recordDroppedTail(
       ...(mark && { lastHash: ~old.lastHash >>> 0 }),
     }),
   );
+
   const batch = device.batch();
   batch.put(HEAD_KEY, encoded);
   await batch.write(true);
   await device.repaired();
+
   return {
     head,
     headHash: hash,
@@ -307,18 +319,20 @@ interface Link {
 async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
   const { base, baseHash, applied } = head;
   let first: Link = { index: base.index, term: base.term, hash: baseHash };
-  // The newest run of chained records, and the previousHash of its first one.
+  // The newest run of chained records: the index and the previousHash of the run's first record.
   let run: { readonly from: number; readonly before: number } = {
     from: base.index + 1,
     before: baseHash,
   };
   let previous: Link = first;
   let appliedHash = applied.index === base.index ? baseHash : null;
+
   const range = toRange(logKey(base.index + 1), LOG_END);
   for await (const page of readPages(device.pages(range, null), 'the log')) {
     for (const [key, value] of page) {
       const record = readRecord(key, value);
       if (record === null || record.index > head.lastIndex) continue;
+
       const follows =
         record.index === previous.index + 1 &&
         record.previousHash === previous.hash &&
@@ -329,6 +343,7 @@ async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
       if (record.index === applied.index) appliedHash = record.hash;
     }
   }
+
   const reachesEnd = previous.index === head.lastIndex && previous.hash === head.lastHash;
   const end = { lastIndex: head.lastIndex, lastTerm: head.lastTerm, lastHash: head.lastHash };
   if (reachesEnd && run.from <= applied.index + 1) {
@@ -336,6 +351,7 @@ async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
     if (run.from === base.index + 1 && run.before === baseHash) return { base, baseHash, ...end };
     return { base: applied, baseHash: hash as number, ...end };
   }
+
   if (first.index >= applied.index)
     return {
       base,
@@ -344,6 +360,7 @@ async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
       lastTerm: term(first.term),
       lastHash: first.hash,
     };
+
   const hash = applied.index === head.lastIndex ? head.lastHash : hashMeta(applied);
   return {
     base: applied,

@@ -72,6 +72,7 @@ export function readRemains(directory: string): Remains {
     lostRanges.push({ from: key, to: key });
     return false;
   };
+
   const tables = new Map<string, TableRecord>();
   database.readTables((version, reread) => {
     const { key, sequence, value } = version;
@@ -79,6 +80,7 @@ export function readRemains(directory: string): Remains {
       tables.set(toText(key), { sequence, read: value && reread });
   });
   const written = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
+
   const tableHead = tables.get(toText(HEAD_KEY))?.read?.();
   const head = tableHead === undefined ? null : decodeHead(tableHead);
   const last = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
@@ -99,12 +101,14 @@ export function readRemains(directory: string): Remains {
     entries.set(index, () => toEntry(decodeLogRecord(logKey(index), read())));
     lastEntry = Math.max(lastEntry, index);
   };
+
   for (const [text, { read }] of tables) {
     const key = Buffer.from(text, 'latin1');
     if (read === null) continue;
     if (isLive(key)) records.set(parseStateKey(key), () => decodeRecord(key, read()));
     else addOther(key, read);
   }
+
   const batches: Remains['batches'][number][] = [];
   const changes: StateChange[] = [];
   for (const batch of written) {
@@ -123,6 +127,7 @@ export function readRemains(directory: string): Remains {
   const isHeadCurrent = last !== null && last.sequence >= (newest?.next.sequence ?? 0);
   // Only a clean stop leaves a position that no batch can follow.
   const wasClosed = newest !== null && newest.reach.sequence === newest.next.sequence;
+
   return {
     identity: identityBytes && decodeIdentity(identityBytes),
     records,

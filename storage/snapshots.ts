@@ -80,6 +80,7 @@ export class ChunkSource {
         id,
       } satisfies SnapshotHeader),
     );
+
     this.#stream = crc32(first);
     this.#first = chunk(this.#stream, 0, KIND.first, [first], first.byteLength);
     this.#pages = pages;
@@ -91,11 +92,13 @@ export class ChunkSource {
   /** Yields the chunks from number `from` on, reading from the nearest earlier checkpoint. */
   async *chunks(from: number): AsyncGenerator<Uint8Array> {
     if (from < 1) yield this.#first;
+
     let number = Math.min(Math.max(from, 1), this.#checkpoints.length);
     const checkpoint = this.#checkpoints[number - 1] as Checkpoint;
     let { recordCount, total } = checkpoint;
     let parts: Uint8Array[] = [];
     let bytes = 0;
+
     const flush = (next: Uint8Array): Uint8Array => {
       const full = chunk(this.#stream, number, KIND.records, parts, bytes);
       total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
@@ -106,6 +109,7 @@ export class ChunkSource {
       bytes = 0;
       return full;
     };
+
     for await (const page of this.#pages(checkpoint.key)) {
       for (const [deviceKey, encoded] of page) {
         const name = parseStateKey(deviceKey);
@@ -115,6 +119,7 @@ export class ChunkSource {
           const full = flush(deviceKey);
           if (number > from) yield full;
         }
+
         const lengths = Buffer.allocUnsafe(8);
         lengths.writeUInt32BE(key.byteLength, 0);
         lengths.writeUInt32BE(value.byteLength, 4);
@@ -123,11 +128,13 @@ export class ChunkSource {
         recordCount += 1;
       }
     }
+
     if (bytes > 0) {
       const full = flush(this.#end);
       if (number > from) yield full;
     }
     if (number < from) return;
+
     const last = Buffer.allocUnsafe(12);
     writeUint53(last, recordCount, 0);
     last.writeUInt32BE(total, 8);
@@ -150,6 +157,7 @@ function chunk(
   bytes.writeUInt32BE(number, 8);
   bytes.writeUInt8(kind, 12);
   bytes.writeUInt32BE(bodyBytes, 13);
+
   let offset = HEADER_BYTES;
   for (const part of parts) {
     bytes.set(part, offset);
@@ -191,12 +199,14 @@ export class ChunkReader {
     if (this.complete) throw invalidSnapshot(`${label} follows the last one`);
     if (bytes.byteLength < HEADER_BYTES + CHECKSUM_BYTES || view.getUint32(0) !== MAGIC)
       throw invalidSnapshot(`${label} is not a snapshot chunk`);
+
     const end = bytes.byteLength - CHECKSUM_BYTES;
     if (
       view.getUint32(13) !== end - HEADER_BYTES ||
       view.getUint32(end) !== crc32(bytes.subarray(0, end))
     )
       throw invalidSnapshot(`${label} does not match its checksum`);
+
     if (view.getUint32(8) !== this.#number)
       throw invalidSnapshot(`${label} was expected, but number ${view.getUint32(8)} was received`);
     const kind = view.getUint8(12);
@@ -216,6 +226,7 @@ export class ChunkReader {
       this.#end(body);
     } else if (kind !== KIND.first) throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
     this.#number += 1;
+
     const { filter, mapValue } = this.#source;
     const kept = filter ? records.filter(([key, value]) => filter(key, value)) : records;
     return mapValue ? kept.map(([key, value]) => [key, mapValue(key, value)]) : kept;
@@ -228,6 +239,7 @@ export class ChunkReader {
     } catch {
       throw invalidSnapshot('The first snapshot chunk cannot be read');
     }
+
     if (first.format !== FORMAT)
       throw invalidSnapshot(
         `The snapshot has format ${first.format}; this version reads ${FORMAT}`,
@@ -241,6 +253,7 @@ export class ChunkReader {
         `The snapshot is of index ${first.meta.index} and term ${first.meta.term}, but index ${this.#meta.index} and term ${this.#meta.term} were announced`,
       );
     }
+
     this.#stream = crc32(body);
   }
 
@@ -272,6 +285,7 @@ function parseRecords(
     const end =
       keyEnd <= body.byteLength ? keyEnd + view.getUint32(offset + 4) : Number.POSITIVE_INFINITY;
     if (end > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);
+
     into.push([
       Buffer.from(body.buffer, body.byteOffset + offset + 8, keyEnd - offset - 8).toString(),
       body.subarray(keyEnd, end),

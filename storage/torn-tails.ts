@@ -10,7 +10,7 @@ import type { TornTail } from './leveldb-files.js';
 
 const MAX_KEPT_TAILS = 8;
 
-/** What a start has found in the last write before a crash. */
+/** What the manager found, when it started, about the last write before a crash. */
 export interface LastWrite {
   /** An `incomplete` or `garbled` write was dropped, and may have held acknowledged entries. */
   readonly verdict: 'corrected' | 'incomplete' | 'garbled';
@@ -64,6 +64,7 @@ export async function correctTails(
     if (corrections.length === 0) continue;
     const path = join(directory.databasePath, file);
     await recordLastWrite(directory, path, 'corrected');
+
     const handle = await fsp.open(path, 'r+');
     try {
       for (const { offset, bytes } of corrections)
@@ -73,6 +74,7 @@ export async function correctTails(
     }
     await syncPath(path);
   }
+
   return tails.filter(({ corrections }) => corrections.length === 0);
 }
 
@@ -91,6 +93,7 @@ export async function dropTails(
   // Dropping the tail removes the evidence that acknowledged entries may be lost. So a marker file
   // keeps that doubt until the head has the repair mark.
   if (tails.some(({ isInDoubt }) => isInDoubt)) await writeFileDurably(marker, '');
+
   const folder = join(directory.path, TAILS);
   const parts: string[] = [];
   for (const { file, offset, head, isInDoubt } of tails) {
@@ -99,6 +102,7 @@ export async function dropTails(
       mayHaveLost = true;
       await recordLastWrite(directory, path, isInDoubt ? 'garbled' : 'incomplete');
     }
+
     const bytes = (await fsp.readFile(path)).subarray(offset);
     const copy = await keepTail(folder, `${file}-from-${offset}`, bytes);
     await fsp.truncate(path, offset);
@@ -107,6 +111,7 @@ export async function dropTails(
       `the last ${bytes.length} bytes of ${file} (${copy === null ? 'the disk has no space for a copy' : `kept in ${copy}`})`,
     );
   }
+
   const isInDoubt = existsSync(marker);
   if (parts.length === 0 && !isInDoubt) return null;
   const dropped = parts.join(' and ') || `the end of a file (kept in ${folder})`;

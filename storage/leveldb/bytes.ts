@@ -29,7 +29,10 @@ export function parseInternalKey(bytes: Buffer, value: Buffer | null = null): Ke
   };
 }
 
-/** Reads the bytes with at <= offset < end. Reading beyond that range throws a RangeError. */
+/**
+ * Reads the bytes from `offset` up to, but not including, `end`. Reading beyond that range throws a
+ * RangeError.
+ */
 export class Cursor {
   readonly #bytes: Buffer;
   readonly #end: number;
@@ -93,6 +96,7 @@ function createTables(): Int32Array {
     for (let bit = 0; bit < 8; bit += 1) crc = shiftBit(crc);
     tables[byte] = crc;
   }
+
   for (let offset = 256; offset < tables.length; offset += 1) {
     const crc = tables[offset - 256] as number;
     tables[offset] = (crc >>> 8) ^ (tables[crc & 255] as number);
@@ -108,6 +112,7 @@ export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0):
   const t = TABLES;
   let crc = ~before;
   let offset = from;
+
   if (to - from >= 64) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
     for (; offset + 8 <= to; offset += 8) {
@@ -124,6 +129,7 @@ export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0):
         (t[1024 + (low >>> 24)] as number);
     }
   }
+
   for (; offset < to; offset += 1)
     crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);
   return (crc ^ -1) >>> 0;
@@ -146,6 +152,7 @@ export function correctBit(bytes: Buffer, masked: number): Buffer | null {
   const difference = actual ^ unmask(masked);
   if (difference === 0) return bytes;
   for (let bit = 0; bit < 32; bit++) if (unmask(masked ^ (1 << bit)) === actual) return bytes;
+
   for (let bit = bytes.length * 8 - 1, effect = 1; bit >= 0; bit--) {
     effect = shiftBit(effect);
     if (effect !== difference) continue;

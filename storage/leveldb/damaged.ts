@@ -59,6 +59,7 @@ export class DamagedDatabase {
   constructor(path: string) {
     this.#path = path;
     this.#names = fs.existsSync(path) ? fs.readdirSync(path) : [];
+
     const name = this.#read('CURRENT').toString('latin1').trimEnd();
     const { records, tail } = readLog(this.#read(name));
     const manifest = tail === null ? parseManifest(records) : null;
@@ -81,12 +82,14 @@ export class DamagedDatabase {
     const listed = [...(tables?.keys() ?? present)];
     // The manifest may have lost the edit that replaced a missing table.
     const unlisted = listed.every((name) => present.includes(name)) ? [] : present;
+
     for (const name of new Set([...listed, ...unlisted]))
       for (const [handle, versions] of this.#readTable(name, tables?.get(name)))
         for (const [index, version] of versions.entries()) {
           this.#sequence = Math.max(this.#sequence, version.sequence);
           visit(version, this.#createReader(name, handle, index));
         }
+
     for (const version of this.#rescued) visit(version, () => version.value as Buffer);
   }
 
@@ -104,6 +107,7 @@ export class DamagedDatabase {
           `${name}: bytes after ${tail.offset} are unreadable; ${tail.records.length} later batches were found`,
         );
       this.hasLostEnd = tail?.records.length === 0;
+
       for (const record of [...records, ...(tail?.records ?? [])]) {
         const batch = parseBatch(record);
         const sequence = batch.at(-1)?.sequence ?? 0;
@@ -121,12 +125,14 @@ export class DamagedDatabase {
     const damage = this.#names.includes(name) ? findBlockDamage(file) : 'it is missing';
     const lostBefore = this.lostRanges.length;
     let from = info?.smallest.key ?? ALL_KEYS.from;
+
     const index = orNull(() =>
       decodeBlock(file, readFooter(file).index).map(([key, value]) => ({
         to: parseInternalKey(key).key,
         handle: toHandle(value),
       })),
     );
+
     // Without the index, the blocks are found one after the other, up to the first damaged one.
     for (let offset = 0, count = 0; index === null || count < index.length; count++) {
       const handle = index?.[count]?.handle ?? findBlock(file, offset);
@@ -142,6 +148,7 @@ export class DamagedDatabase {
             this.#rescued.push({ key, sequence, value: Buffer.from(value) });
         continue;
       }
+
       yield [handle, versions];
       if (last.sequence === info?.largest.sequence && last.key.equals(info.largest.key)) break;
       // The versions of the last key that come later in the table are older, so losing them does no
@@ -149,6 +156,7 @@ export class DamagedDatabase {
       from = Buffer.concat([last.key, Buffer.of(0)]);
       offset = handle.offset + handle.size + TRAILER_BYTES;
     }
+
     const isWhole = this.lostRanges.length === lostBefore;
     if (damage !== null)
       this.findings.push(

@@ -48,31 +48,37 @@ export function readLog(file: Buffer, corrects = false): LogFile {
   let intactBytes = 0;
   const corrections: Correction[] = [];
   let isSearching = false;
+
   for (let offset = 0; offset < file.length; ) {
     if (getSpace(offset) < 0) {
       offset++;
       continue;
     }
+
     let fragment = readFragment(file, offset);
     if (fragment === null && corrects && !isSearching) {
       fragment = correctFragment(file, offset);
       if (fragment !== null) corrections.push({ offset, bytes: withHeader(fragment) });
     }
+
     const type = fragment?.[0];
     const begins = type === TYPE.full || type === TYPE.first;
     if (fragment === null || begins !== (parts.length === 0)) {
       tail ??= { offset: intactBytes, fault: classifyFault(file, offset), records: [] };
       parts = [];
     }
+
     isSearching = fragment === null;
     offset += fragment === null ? 1 : HEADER_BYTES - 1 + fragment.length;
     if (fragment === null || (!begins && parts.length === 0)) continue;
+
     parts.push(fragment.subarray(1));
     if (type !== TYPE.full && type !== TYPE.last) continue;
     (tail?.records ?? records).push(begins ? fragment.subarray(1) : Buffer.concat(parts));
     parts = [];
     intactBytes = offset;
   }
+
   if (parts.length > 0) tail ??= { offset: intactBytes, fault: 'short', records: [] };
   return { records, tail, corrections };
 }
@@ -109,6 +115,7 @@ function correctFragment(file: Buffer, offset: number): Buffer | null {
     const fragment = readFragment(file, offset, 1 << bit);
     if (fragment !== null) return fragment;
   }
+
   const end = offset + HEADER_BYTES + file.readUInt16LE(offset + 4);
   return correctBit(file.subarray(offset + 6, end), file.readUInt32LE(offset));
 }
@@ -124,9 +131,11 @@ function classifyFault(file: Buffer, offset: number): LogTail['fault'] {
   if (offset + HEADER_BYTES > file.length) return 'short';
   // A flipped bit is no sign of a torn write, even in data that consists of zeros.
   if (correctFragment(file, offset) !== null) return 'garbled';
+
   const length = file.readUInt16LE(offset + 4);
   const end = offset + HEADER_BYTES + (isPlausible(file, offset, length) ? length : 0);
   if (end > file.length) return 'short';
+
   const isZero = (from: number, to: number) => file.subarray(from, to).every((byte) => byte === 0);
   for (let sector = offset - (offset % SECTOR_BYTES); sector < end; sector += SECTOR_BYTES)
     if (isZero(Math.max(sector, offset), sector + SECTOR_BYTES)) return 'unwritten';

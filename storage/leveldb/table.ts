@@ -18,6 +18,7 @@ export function findBlockDamage(file: Buffer): string | null {
   const footer = file.byteLength - FOOTER_BYTES;
   if (footer < 0 || !file.subarray(footer + 40).equals(TABLE_MAGIC))
     return 'it has no valid footer';
+
   try {
     const { metaindex, index } = readFooter(file);
     const blocks: Handle[] = [];
@@ -29,10 +30,12 @@ export function findBlockDamage(file: Buffer): string | null {
       // The metaindex block and the index block both consist of handles to other blocks.
       forEachEntry(content, (value) => blocks.push(toHandle(value)));
     }
+
     for (const block of blocks) {
       if (!isBlockIntact(file, block))
         return `the block at byte ${block.offset} does not match its checksum`;
     }
+
     const covered = [...blocks, metaindex, index].sort((a, b) => a.offset - b.offset);
     let end = 0;
     for (const block of covered) {
@@ -120,6 +123,7 @@ function forEachEntry(
 export function readBlock(file: Buffer, handle: Handle): [key: Buffer, value: Buffer][] {
   const content = blockContent(file, handle);
   if (content === null) throw new RangeError('a block does not decompress');
+
   const entries: [Buffer, Buffer][] = [];
   let key = Buffer.alloc(0);
   forEachEntry(content, (value, sharedBytes, keySuffix) => {

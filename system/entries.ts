@@ -1,11 +1,14 @@
-/** Names, renames and links, as far as Windows treats them differently. */
+/** File names, renames and links, in the cases where Windows differs from other systems. */
 import * as fs from 'node:fs';
 import { hasCode, isWindows } from './platform.js';
 
 const RENAME_WAIT_MS = 1000;
 const RETRY_MS = 10;
 
-/** Windows replaces no file that a reader or a virus scanner has open, so this waits up to 1 s. */
+/**
+ * Renames a file, and replaces `to` if it exists. Windows cannot replace a file while a reader or a
+ * virus scanner has it open, so on Windows this retries for up to 1 s.
+ */
 export function renameOverSync(from: string, to: string): void {
   for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
     try {
@@ -20,8 +23,9 @@ export function renameOverSync(from: string, to: string): void {
 }
 
 /**
- * Stores a short text at a new path as a symbolic link, which needs no space on a full disk. On
- * Windows, links need a privilege, so it is a file.
+ * Stores a short text at a new path, as the target of a symbolic link, because a link can be
+ * created even on a full disk. On Windows, creating a link needs a privilege, so the text is stored
+ * in an ordinary file.
  */
 export function writeLinkText(path: string, text: string): void {
   if (isWindows) fs.writeFileSync(path, text, { flag: 'wx' });

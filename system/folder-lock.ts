@@ -16,7 +16,10 @@ import { listenOnPipe } from './named-pipe.js';
 import { createRandomName, hasCode, isWindows } from './platform.js';
 import { createOwnDirectory } from './root-directory.js';
 
-/** UV_FS_O_EXLOCK of libuv on Windows: no other handle may have the file open. Node.js passes it on. */
+/**
+ * libuv's flag UV_FS_O_EXLOCK on Windows, which prevents any other handle from having the file
+ * open. Node.js passes the flag on to libuv.
+ */
 const O_EXLOCK = 0x1000_0000;
 const PIPE = 'pipe';
 
@@ -26,23 +29,27 @@ export interface FolderLock {
 }
 
 /**
- * Locks a folder without a native addon. It is locked while it contains a listening socket, which
- * the kernel closes with its process. A contender removes dead sockets, and renames a folder with
- * its own socket to `path`. That is atomic, and fails unless `path` is empty.
+ * Locks a folder without a native addon. A folder counts as locked while it contains a listening
+ * socket, which the kernel closes when the socket's process ends. To take the lock, a process
+ * removes the dead sockets, creates another folder with its own socket, and renames that folder to
+ * `path`. The rename is atomic, and fails unless `path` is empty.
  *
- * Resolves to null if the folder is locked, also by this process. Rejects if it cannot be used.
- * `accept` receives the connections to the socket, also those with which contenders test it.
+ * Resolves to null if the folder is already locked, even by this process. Rejects if the folder
+ * cannot be used. `accept` receives every connection to the socket, including the connections that
+ * other processes make to test the lock.
  */
 export async function lockFolder(
   path: string,
   accept = (socket: Socket): void => void socket.destroy(),
 ): Promise<FolderLock | null> {
-  // Other users may pass the parents, as programs do to reach a volume, but not list them.
+  // Other users may traverse the parent directories, as programs must in order to reach a volume,
+  // but they may not list those directories.
   createOwnDirectory(dirname(path), 0o711);
   createOwnDirectory(path, 0o711);
-  // The files behind a link would be taken for dead sockets, and deleted.
+  // If `path` were a link, the files in its target would be mistaken for dead sockets and deleted.
   if (lstatSync(path).isSymbolicLink()) throw new Error(`${path} is a link: remove it`);
   if (isWindows) return lockOnWindows(path, accept);
+
   const name = createRandomName(6);
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
@@ -52,11 +59,13 @@ export async function lockFolder(
     server.close();
     removeSocket(join(path, name));
   };
+
   try {
     for (const entry of readdirSync(lock)) {
       if (await isListening(join(lock, entry))) return null;
       removeSocket(join(lock, entry));
     }
+
     mkdirSync(own, { mode: 0o700 });
     // Without `exclusive`, the primary process of node:cluster would own the socket.
     await once(server.listen({ path: join(own, name), exclusive: true }), 'listening');
@@ -72,7 +81,7 @@ export async function lockFolder(
   }
 }
 
-/** Windows has no socket in a folder, but it can open a file exclusively. */
+/** Windows cannot put a socket in a folder, so the lock is a file that is opened exclusively. */
 async function lockOnWindows(
   path: string,
   accept: (socket: Socket) => void,
@@ -84,11 +93,13 @@ async function lockOnWindows(
     if (hasCode(error, 'EBUSY')) return null;
     throw error;
   }
+
   const server = await listenOnPipe(join(path, PIPE), accept).catch((error: unknown) => {
     closeSync(file);
     throw error;
   });
   server.unref();
+
   return {
     async release() {
       if (!server.listening) return;
@@ -98,7 +109,10 @@ async function lockOnWindows(
   };
 }
 
-/** Whether a process has this file open exclusively. That is how LevelDB locks, but only on Windows. */
+/**
+ * Returns whether a process has this file open exclusively, which is how LevelDB takes its lock on
+ * Windows. On other systems the result is always false.
+ */
 export function isOpenExclusively(path: string): boolean {
   try {
     if (isWindows) closeSync(openSync(path, 'r'));

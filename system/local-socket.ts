@@ -16,8 +16,9 @@ interface ListenOptions {
 
 export interface LocalListener {
   /**
-   * Lets another server accept the further connections itself, without refusing one meanwhile. Null
-   * on Windows, where each connection must pass this listener's check.
+   * Lets another server take over the socket's path and accept all further connections. No
+   * connection is refused during the switch. This is null on Windows, where this listener must
+   * check the secret of each connection.
    */
   readonly handOver: ((listen: (at: ListenOptions) => Promise<unknown>) => Promise<void>) | null;
   close(): void;
@@ -32,6 +33,7 @@ export async function listenOnSocket(
     const pipe = await listenOnPipe(path, accept);
     return { handOver: null, close: () => void pipe.close() };
   }
+
   const folder = openShortPath(dirname(path));
   const shortPath = `${folder.path}/${basename(path)}`;
   const server = createServer({ pauseOnConnect: true, allowHalfOpen: true }, accept);
@@ -41,6 +43,7 @@ export async function listenOnSocket(
     folder.close();
     throw error;
   }
+
   return {
     async handOver(listen) {
       await listen(prepareSocket(`${shortPath}.new`));
@@ -55,8 +58,9 @@ export async function listenOnSocket(
 }
 
 /**
- * Removes a socket, if it exists. `rmSync` would stat it first. While the last stat was of a socket,
- * Node.js 20 resolves modules without following links, so a linked package misses its dependencies.
+ * Removes a socket, if it exists. This avoids `rmSync`, which would stat the socket first. If the
+ * most recent stat was of a socket, Node.js 20 resolves modules without following links, and a
+ * linked package then cannot find its dependencies.
  */
 export function removeSocket(path: string): void {
   try {
@@ -86,14 +90,16 @@ export async function connectToSocket(path: string): Promise<Socket> {
 }
 
 /**
- * Another path to the folder, because the path of a socket has at most 103 bytes (unix(7)). `close`
- * makes it invalid, and is idempotent. Not for Windows.
+ * Returns a short path that leads to the folder, because the path of a socket is limited to 103
+ * bytes (unix(7)). `close` makes the short path invalid, and is idempotent. Do not use this on
+ * Windows.
  */
 export function openShortPath(folder: string): { readonly path: string; close(): void } {
   const descriptor = fs.openSync(folder, 'r');
   const hasProc = fs.existsSync(`/proc/self/fd/${descriptor}/.`);
   const path = hasProc ? `/proc/self/fd/${descriptor}` : `/tmp/quorate-${createRandomName(8)}`;
   if (!hasProc) fs.symlinkSync(resolve(folder), path);
+
   let isOpen = true;
   const close = (): void => {
     if (!isOpen) return;

@@ -1,8 +1,12 @@
 /**
- * A local socket on Windows. Every user can list named pipes, open one for reading, and take the
- * name of one whose process has ended. Node.js cannot restrict that. So the socket's path is a file
- * with the pipe's name and a secret for each side, and nothing else is sent until both have shown
- * theirs. The client begins: an impostor learns only the secret of a listener that has ended.
+ * A local socket on Windows, built on a named pipe. Every user can list named pipes, open a pipe
+ * for reading, and take over the name of a pipe whose process has ended. Node.js cannot restrict
+ * that.
+ *
+ * So the socket's path is an ordinary file that holds the pipe's name and a secret for each side.
+ * Nothing else is sent until both sides have shown their secrets. The client sends its secret
+ * first. That is safe, because an impostor can learn only the secret for a listener that has
+ * already ended.
  */
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -22,12 +26,14 @@ export async function listenOnPipe(
   const name = `${prefix}quorate-${createRandomName(8)}`;
   const clientSecret = createRandomName(SECRET_BYTES);
   const serverSecret = createRandomName(SECRET_BYTES);
+
   const server = createServer(async (socket) => {
     socket.on('error', () => {});
     if (!(await receiveSecret(socket, clientSecret))) return;
     socket.write(serverSecret);
     accept(socket);
   });
+
   await once(server.listen({ path: name, exclusive: true }), 'listening');
   try {
     writeFileSync(path, `${name}\n${clientSecret}\n${serverSecret}\n`);
@@ -38,7 +44,10 @@ export async function listenOnPipe(
   return server;
 }
 
-/** Rejects with the system's error, or with ECONNREFUSED if the listener did not write `path`. */
+/**
+ * Connects to the pipe that the file at `path` names. Rejects with the system's error, or with
+ * ECONNREFUSED if the pipe's listener is not the process that wrote that file.
+ */
 export async function connectToPipe(path: string): Promise<Socket> {
   const [name, clientSecret, serverSecret, end] = readFileSync(path, 'utf8').split('\n');
   // The file is incomplete while a new listener writes it.
@@ -51,7 +60,10 @@ export async function connectToPipe(path: string): Promise<Socket> {
   throw Object.assign(new Error(`connect ECONNREFUSED ${path}`), { code: 'ECONNREFUSED' });
 }
 
-/** Whether the peer begins with `secret`. Later bytes stay unread. Otherwise it destroys the socket. */
+/**
+ * Resolves to whether the first bytes from the peer are `secret`, and leaves later bytes unread.
+ * Destroys the socket if the secret is wrong or does not arrive.
+ */
 function receiveSecret(socket: Socket, secret: string): Promise<boolean> {
   const { timingSafeEqual } = process.getBuiltinModule('node:crypto');
   return new Promise((resolve) => {
@@ -67,6 +79,7 @@ function receiveSecret(socket: Socket, secret: string): Promise<boolean> {
       if (bytes !== null)
         finish(bytes.length === secret.length && timingSafeEqual(bytes, Buffer.from(secret)));
     };
+
     socket.setTimeout(HANDSHAKE_MS).on('readable', read).on('close', fail).on('timeout', fail);
   });
 }

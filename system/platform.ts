@@ -5,6 +5,9 @@ export const isWindows = process.platform === 'win32';
 export const hasCode = (error: unknown, ...codes: string[]): boolean =>
   codes.includes((error as NodeJS.ErrnoException).code ?? '');
 
-/** A name that no other user can predict. Short commands do not load node:crypto before this. */
+/**
+ * Returns a name that no other user can predict. This uses the global `crypto`, so that short
+ * commands do not load node:crypto until they need a name.
+ */
 export const createRandomName = (bytes: number): string =>
   Buffer.from(crypto.getRandomValues(new Uint8Array(bytes))).toString('hex');

@@ -1,4 +1,8 @@
-/** Root follows links and deletes files in its directories, so no other user may have prepared them. */
+/**
+ * A process that runs as root follows links and deletes files in its directories. If another user
+ * could prepare such a directory, that user could make root change any file. These functions check
+ * that no other user has done so.
+ */
 import * as fs from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 
@@ -23,13 +27,15 @@ export function requireRootOwner(path: string): void {
 }
 
 /**
- * Checks what exists of the way to an absolute path. Another user may own a directory on it, such as
- * a home, but no link, and no directory that anybody could have created.
+ * Checks the components of an absolute path, as far as they exist. Another user may own a directory
+ * along the path, such as a home directory. But root must own every link, and every parent
+ * directory that anybody could have created, such as a directory in /tmp.
  */
 function checkWay(path: string, isParent: boolean): void {
   const parent = dirname(path);
   if (parent === path) return;
   checkWay(parent, true);
+
   const stats = fs.lstatSync(path, { throwIfNoEntry: false });
   if (stats === undefined) return;
   if (stats.isSymbolicLink()) {
@@ -42,14 +48,16 @@ function checkWay(path: string, isParent: boolean): void {
 
 /**
  * Creates a directory and its parents with `mode`. If this process is root, only root can write to
- * the directory afterwards. One that others could write to, such as a new mount, is taken over if
- * they have put nothing there. Throws `invalidConfig` otherwise, or the system's error.
+ * the directory afterwards. If other users could write to the directory before, as with a new
+ * mount, root takes it over, provided that they have put nothing there. If they have, this throws
+ * `invalidConfig`. It may also throw the system's error.
  */
 export function createOwnDirectory(location: string, mode: number): void {
   const path = resolve(location);
   if (isRoot()) checkWay(path, false);
   fs.mkdirSync(path, { recursive: true, mode });
   if (!isRoot()) return;
+
   const real = fs.realpathSync(path);
   // Each check is repeated after the change that it guards, because another user may have been faster.
   checkWay(path, false);
@@ -57,10 +65,12 @@ export function createOwnDirectory(location: string, mode: number): void {
   try {
     const stats = fs.fstatSync(descriptor);
     if (stats.uid === 0 && (stats.mode & WRITABLE_BY_OTHERS) === 0) return;
+
     const names = fs.readdirSync(real);
     if ((stats.mode & STICKY) !== 0 && names.length > 0)
       throw foreignError(path, 'is shared by all users');
     for (const name of names) requireRootOwner(join(real, name));
+
     fs.fchownSync(descriptor, 0, stats.gid);
     fs.fchmodSync(descriptor, stats.mode & ~(WRITABLE_BY_OTHERS | STICKY));
     for (const name of fs.readdirSync(real)) requireRootOwner(join(real, name));

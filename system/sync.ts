@@ -1,4 +1,7 @@
-/** Every sync but LevelDB's own. All functions throw the errors of the file system. */
+/**
+ * All syncs to disk go through this file, except for those that LevelDB makes itself. All functions
+ * throw the errors of the file system.
+ */
 import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
@@ -12,8 +15,9 @@ export async function syncPath(path: string): Promise<void> {
 }
 
 /**
- * Does nothing where directories cannot be synced: on Windows, and on some network file systems,
- * which may hold a user's home. On the latter, a manager's data directory fails in `syncPath`.
+ * Syncs a directory. Does nothing where directories cannot be synced: on Windows, and on some
+ * network file systems, which may hold a user's home. A manager's data directory does not work on
+ * such a network file system, because `syncPath` fails there.
  */
 export function syncDirectorySync(path: string): void {
   if (isWindows) return;
@@ -85,6 +89,9 @@ export class SyncedFile {
   }
 }
 
-/** Syncs all files of the file system that has `path` (syncfs(2)), where `sync` can do that. */
+/**
+ * Syncs the whole file system that holds `path` (syncfs(2)), if the system's `sync` program
+ * supports that. Errors are ignored.
+ */
 export const syncFileSystem = (path: string): Promise<void> =>
   new Promise((resolve) => execFile('sync', ['-f', path], () => resolve()));

@@ -38,7 +38,10 @@ export function applyEntry(
   }
 }
 
-/** Names a command as `recover --void` takes it, without its data. `position` counts from 1. */
+/**
+ * Names a command in the form that `recover --void` accepts, without the command's data. `position`
+ * counts from 1.
+ */
 export function formatCommand(
   index: LogIndex,
   commands: readonly Command[],

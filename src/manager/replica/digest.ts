@@ -15,7 +15,10 @@ const MAX_SHARE = 0.25;
 /** A sum has this many words of 32 bits. */
 const WORDS = 4;
 
-/** For each kind of record, the sum of the SHA-256 of its entities: their order does not matter. */
+/**
+ * Builds a digest of the state. For each kind of record, it adds up the SHA-256 hashes of the
+ * entities. Because the digest uses a sum, the order of the entities does not matter.
+ */
 export class DigestBuilder {
   readonly #clusterVersion: number;
   readonly #sums = new Map<string, Uint32Array>();
@@ -64,6 +67,7 @@ export async function computeDigest(
   const meta = snapshot.get(META_KEY);
   const version = meta === undefined ? FIRST_VERSION : decodeMeta(meta).version;
   const builder = new DigestBuilder(version.number);
+
   let busyMs = 0;
   for (const range of COMPARED_RANGES) {
     for await (const [key, value] of snapshot.scan(range)) {
@@ -71,12 +75,14 @@ export async function computeDigest(
       builder.add(key, value);
       busyMs += clock.nowMs() - startedAt;
       if (busyMs >= SLICE_MS) {
-        // On a starved machine a slice seems longer than it was.
+        // On a machine that is short of CPU, the measured time includes waiting for the CPU. The
+        // time is therefore capped, so that the pause does not become too long.
         await pause(clock, Math.min(busyMs, 4 * SLICE_MS) * (1 / MAX_SHARE - 1), signal);
         busyMs = 0;
       }
       signal.throwIfAborted();
     }
   }
+
   return builder.finish(snapshot.meta.index);
 }

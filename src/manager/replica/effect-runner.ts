@@ -24,7 +24,7 @@ import type { Verifier } from './verifier.js';
 import type { Waiters } from './waiters.js';
 import { ApplyPacer } from './write-pacer.js';
 
-/** No entry is applied while more payloads than this wait for the disk. */
+/** No entry is applied while more than this many bytes of payloads are waiting to be written. */
 const MAX_UNFLUSHED_BYTES = 32 << 20;
 
 export interface EffectRunnerOptions {
@@ -64,10 +64,12 @@ export class EffectRunner {
   run(raft: Raft, effects: Effects): void {
     const { machine, groupCommit, transport, counters, snapshots } = this.#options;
     const { proposals, reads, storage, step, fail, heartbeatDelay, clock } = this.#options;
+
     for (const write of effects.writes) {
       if (write.snapshot !== null) machine.replacing = write.snapshot;
       groupCommit.push(write);
     }
+
     for (const message of effects.send) transport.send(message);
     if (effects.send.some(isLongAppend)) heartbeatDelay.recordLongAppend(clock.nowMs());
     counters.messagesSent += effects.send.length;
@@ -80,11 +82,13 @@ export class EffectRunner {
     )
       transport.flush();
     groupCommit.startWrite();
+
     for (const { to, term } of effects.snapshots) snapshots.send(to, term);
     for (const { index, term } of effects.rejected) proposals.rejected(index, term);
     for (const entry of effects.apply) machine.queued.push(entry);
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
+
     for (const { id, from, to, maxBytes } of effects.fetch) {
       storage
         .readEntries(from, to, maxBytes)
@@ -103,7 +107,8 @@ export class EffectRunner {
     if (seq !== null) step({ type: 'persisted', seq });
     if (state !== null) machine.writer.written(state);
     if (state?.isCheckpoint === true) verifier.hashStoredState(state.applied.index);
-    // Not reported while a snapshot is being installed, which compacts the log further anyway.
+    // The core is not told of a compaction while a snapshot is being installed, because the
+    // snapshot compacts the log further anyway.
     if (compacted !== null && machine.replacing === null)
       step({ type: 'compacted', meta: compacted });
     if (snapshot !== null) this.#loadSnapshot(snapshot);
@@ -116,11 +121,13 @@ export class EffectRunner {
       this.#options;
     machine.replace(meta).then(() => {
       if (!isAlive()) return;
+
       const { state } = machine;
       snapshots.stats.installed += 1;
       members.learnCommitted(meta.index, meta.configuration);
       proposals.skippedTo(meta.index);
       waiters.stateReplaced(state);
+
       logger.log('info', 'the state was replaced by a snapshot from the leader', {
         index: meta.index,
         tasks: state.tasks.size,
@@ -135,15 +142,18 @@ export class EffectRunner {
   applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
     const { machine, waiters, reads, role, clock, disk } = this.#options;
     if (machine.replacing !== null) return false;
+
     const { writer } = machine;
     if (writer.needsCheckpoint) {
       writer.takeCheckpoint(machine.state, machine.index, machine.term);
       return true;
     }
+
     if (machine.queued.isEmpty()) return false;
     // Only followers pace applying. A leader paces its proposals instead.
     const isPaced = role.leadership === null;
     const { index } = machine;
+
     do {
       if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) break;
       if (hasTooManyTexts(machine.state)) break;
@@ -153,6 +163,7 @@ export class EffectRunner {
       if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
     } while (!machine.queued.isEmpty() && !writer.needsCheckpoint && clock.nowMs() < deadline);
     if (machine.index === index) return false;
+
     raft.step({ type: 'applied', index: machine.index });
     reads.applied(machine.index);
     waiters.events.wake();
@@ -163,10 +174,12 @@ export class EffectRunner {
     const { machine, members, proposals, waiters, role, verifier, isRunning } = this.#options;
     if (entry.kind === 'configuration')
       members.learnCommitted(entry.index, decodeConfiguration(entry.data));
+
     const inFlight = proposals.take(entry.index, entry.term);
     // PERF: the leader applies the very objects it encoded; followers decode.
     const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.batch);
     if (machine.writer.needsCheckpoint) verifier.begin(entry.index);
+
     const { leadership } = role;
     if (inFlight !== null) {
       leadership?.batchApplied(inFlight.batch.commands);
@@ -176,6 +189,7 @@ export class EffectRunner {
       waiters.event(event);
       leadership?.onEvent(event);
     }
+
     // An entry of the leader's own term proves that all entries before it are applied.
     if (leadership === null && entry.term === raft.term && raft.isLeader && isRunning())
       role.begin(entry.term);

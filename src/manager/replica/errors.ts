@@ -16,7 +16,10 @@ export function noLeaderError(leader: ManagerEntry | null): QuorateError {
   );
 }
 
-/** While the cluster is being bootstrapped, tasks would be on one or two disks only. */
+/**
+ * The cluster accepts no work while it is being bootstrapped, because tasks would be stored on only
+ * one or two disks.
+ */
 export const bootstrappingError = (minVoters: number): QuorateError =>
   new QuorateError(
     'notBootstrapped',
@@ -30,7 +33,7 @@ export const stoppingError = (): QuorateError =>
 export const formatDivergence = ({ revision }: Divergence): string =>
   `the state of this manager differed from that of the majority at revision ${revision}, so it is out of service until it is replaced (docs/operations/runbook.md#quoratestatediverged)`;
 
-/** Has the code on which every client tries another manager. */
+/** This error uses the code `noLeader`, because that makes every client try another manager. */
 export const divergedError = (divergence: Divergence): QuorateError =>
   new QuorateError('noLeader', `${formatDivergence(divergence)}: ask another manager`, 200);
 

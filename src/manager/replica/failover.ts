@@ -29,19 +29,23 @@ export class Failover {
 
   onRefused(raft: Raft, server: ServerId): void {
     if (this.#step({ type: 'down', server }).code !== 'ok') return;
+
     const { term, configuration } = raft.status();
     const candidates = configuration.voters.filter((id) => id !== server);
     const rank = candidates.indexOf(raft.id);
     if (rank < 0) return;
+
     const takeTurn = (round: number, waitMs: number): void => {
       this.#timer = this.#clock.after(waitMs, () => {
         if (raft.term !== term || raft.leader !== NO_SERVER) return;
         this.#step({ type: 'campaign' });
-        // The rest of this round, and the turns before its own in the next.
+        // Wait for the rest of this round, and for the turns that precede this manager's turn in
+        // the next round.
         const nextMs = (candidates.length + rank) * STAGGER_MS * 2 ** round;
         if (round + 1 < ROUNDS) takeTurn(round + 1, nextMs);
       });
     };
+
     this.stop();
     takeTurn(0, FIRST_TURN_MS + rank * STAGGER_MS);
   }

@@ -17,7 +17,10 @@ export interface GroupCommitHost {
   /** Null if no state write is due. Not called for a batch that installs a snapshot. */
   takeState(): StateWrite | null;
   takeCompaction(): SnapshotMeta | null;
-  /** A batch is durable, with all writes up to `seq`. Parts that it did not contain are null. */
+  /**
+   * Called when a batch is durable, including all writes up to `seq`. An argument is null if the
+   * batch did not contain that part.
+   */
   written(
     seq: WriteSeq | null,
     snapshot: SnapshotMeta | null,
@@ -62,6 +65,7 @@ export class GroupCommit {
   /** Starts the next write if none is in progress and there is something to write. */
   startWrite(): void {
     if (this.#closed || this.#writing !== null) return;
+
     const requests = this.#queue;
     let snapshot: SnapshotMeta | null = null;
     for (const request of requests) if (request.snapshot !== null) snapshot = request.snapshot;
@@ -69,6 +73,7 @@ export class GroupCommit {
     const compact = snapshot === null ? this.#host.takeCompaction() : null;
     if (requests.length === 0 && state === null && compact === null && this.#forced.length === 0)
       return;
+
     const forced = this.#forced.splice(0);
     this.#queue = [];
     const seq = requests.length === 0 ? null : (requests[requests.length - 1] as WriteRequest).seq;
@@ -79,6 +84,7 @@ export class GroupCommit {
       compact,
       force: forced.length > 0,
     };
+
     this.#host.writeStarted();
     this.#writing = this.#storage.write(batch).then(
       () => {

@@ -37,6 +37,7 @@ export class HeartbeatDelay {
     const { tickMs, heartbeatTicks } = this.#timing;
     if (term !== this.#term) this.#receivedAt.clear();
     this.#term = term;
+
     const gapMs = nowMs - (this.#receivedAt.get(from) ?? nowMs);
     this.#receivedAt.set(from, nowMs);
     this.recordLag(gapMs - heartbeatTicks * tickMs, nowMs);
@@ -54,13 +55,15 @@ export class HeartbeatDelay {
     const ticks = Math.min(SAFETY_FACTOR * lateTicks, maxTicks);
     const wasOutage = lateTicks > maxTicks + electionTicks;
     if (wasOutage || ticks <= this.#getLagTicks(nowMs)) return;
+
     this.#peakTicks = ticks;
     this.#peakAt = nowMs;
   }
 
   /**
-   * Records that a long message is on its way between the leader and a follower. That explains why
-   * the next heartbeat is late, so the timeout is back to normal soon after the message.
+   * Records that a long message is on its way between the leader and a follower. The message
+   * explains why the next heartbeat is late, so that delay is not counted as lag, and the election
+   * timeout returns to normal soon after the message has arrived.
    */
   recordTransfer(peer: ServerId, nowMs: number): void {
     this.#receivedAt.delete(peer);

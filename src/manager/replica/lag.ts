@@ -5,7 +5,10 @@ import type { MonotonicTime } from '../../model/time.js';
 interface Peer {
   /** The peer has all entries that the log held at this time. */
   caughtUpAt: MonotonicTime;
-  /** The last log index at `targetAt`. A peer that has it has caught up to that time. */
+  /**
+   * The last log index at the time `targetAt`. Once the peer has that index, it has caught up to
+   * that time.
+   */
   target: number;
   targetAt: number;
   behind: boolean;
@@ -26,6 +29,7 @@ export class ReplicationLag {
         targetAt: nowMs,
         behind: false,
       };
+
       peer.behind = match < target;
       if (match >= peer.target) {
         peer.caughtUpAt = peer.behind ? peer.targetAt : nowMs;

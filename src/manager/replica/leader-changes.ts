@@ -8,7 +8,10 @@ import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import { RecentDurations } from './recent-durations.js';
 
-/** Why a manager campaigns: how it lost its last leader. docs/operations/runbook.md explains each. */
+/**
+ * The reasons why a manager campaigns, which say how it lost its last leader.
+ * docs/operations/runbook.md explains each reason.
+ */
 export const CAMPAIGN_REASONS = [
   'startup',
   'electionTimeout',
@@ -20,7 +23,10 @@ export const CAMPAIGN_REASONS = [
 ] as const;
 export type CampaignReason = (typeof CAMPAIGN_REASONS)[number];
 
-/** Why a leader hands over by itself. `transfer` is the request of an operator. */
+/**
+ * The reasons why a leader hands leadership over voluntarily. `transfer` means that an operator has
+ * asked for it.
+ */
 const HANDOVER_REASONS = ['transfer', 'shutdown', 'removal', 'clockWrong', 'diskFull'] as const;
 export type HandoverReason = (typeof HANDOVER_REASONS)[number];
 
@@ -49,18 +55,27 @@ export interface LeaderChangesOptions {
 
 /** Logs and counts why this manager campaigns, wins and steps down. It decides nothing. */
 export class LeaderChanges {
-  /** Since the process started. All rounds until a leader is known count as one campaign. */
+  /**
+   * The counts since the process started. All rounds of voting until a leader is known count as one
+   * campaign.
+   */
   readonly counts = {
     campaigns: zeros(CAMPAIGN_REASONS),
     electionsWon: zeros(CAMPAIGN_REASONS),
     stepDowns: zeros(STEP_DOWN_REASONS),
   };
-  /** The reason for the current or next campaign. On a leader, for the campaign that it won. */
+  /**
+   * The reason for the current or next campaign. On a leader, this is the reason for the campaign
+   * that it won.
+   */
   campaignReason: CampaignReason = 'startup';
   /** The durations of synced writes. */
   readonly writes: RecentDurations;
   readonly #options: LeaderChangesOptions;
-  /** The leader after the previous event, and the last one that was known. */
+  /**
+   * The leader after the previous event, which may be NO_SERVER, and the most recent leader that
+   * was known.
+   */
   #leader: ServerId = NO_SERVER;
   #lastLeader: ServerId = NO_SERVER;
   #hasCampaigned = false;
@@ -83,11 +98,13 @@ export class LeaderChanges {
   observe(raft: Raft, event: RaftEvent): void {
     const { self, clock, members } = this.#options;
     const { leader } = raft;
+
     if (leader !== this.#leader) {
       if (this.#leader === self)
         this.#recordStepDown(raft, this.#explainStepDown(raft, event), event);
       else if (this.#leader !== NO_SERVER) this.campaignReason = this.#explainLoss(event);
     }
+
     if (!this.#hasCampaigned && (raft.isCampaigning || (leader === self && this.#leader !== self)))
       this.#recordCampaign(raft);
     if (leader !== this.#leader && leader !== NO_SERVER) {
@@ -96,16 +113,21 @@ export class LeaderChanges {
       this.#hasCampaigned = false;
     }
     this.#leader = leader;
+
     const isHandingOver = raft.transferringTo !== NO_SERVER;
     // The core starts a transfer by itself only if its leader is no longer a voter.
     if (isHandingOver && !this.#isHandingOver && event.type !== 'transferLeadership')
       this.#handoverReason = 'removal';
     this.#isHandingOver = isHandingOver;
+
     if (event.type === 'message' && members.entry(event.message.from) !== null)
       this.#heardAt.set(event.message.from, clock.nowMs());
   }
 
-  /** Called when this manager leaves Raft, of which the core knows nothing. */
+  /**
+   * Called when this manager stops taking part in Raft. The core has no event for that, so
+   * `observe` would not notice it.
+   */
   leave(raft: Raft, reason: StepDownReason): void {
     if (this.#leader === this.#options.self) this.#recordStepDown(raft, reason, null);
     this.#leader = NO_SERVER;
@@ -135,6 +157,7 @@ export class LeaderChanges {
     const reason = this.campaignReason;
     this.#hasCampaigned = true;
     this.counts.campaigns[reason] += 1;
+
     const isPlanned = reason === 'startup' || reason === 'transfer';
     logger.log(isPlanned ? 'info' : 'warn', 'this manager campaigns to become the leader', {
       reason,
@@ -149,6 +172,7 @@ export class LeaderChanges {
     const { logger, members, self } = this.#options;
     this.campaignReason = 'steppedDown';
     this.counts.stepDowns[reason] += 1;
+
     const others = members.managers.filter(({ id }) => id !== self);
     const isPlanned = reason === 'transfer' || reason === 'shutdown' || reason === 'removal';
     logger.log(isPlanned ? 'info' : 'warn', 'this manager is no longer the leader', {

@@ -49,7 +49,7 @@ export interface LeaderRoleOptions {
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
   readonly voters: () => readonly ServerId[];
-  /** Proposes commands of the leader itself, which no limit rejects. */
+  /** Proposes the leader's own commands, which are exempt from the limits on pending commands. */
   readonly propose: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
   readonly verifier: Verifier;
   readonly leaderChanges: LeaderChanges;
@@ -66,11 +66,17 @@ export interface LeaderRoleOptions {
 const MIN_BACKLOG_TASKS = 1000;
 /** If a tick is later than this, the delay does not count against the leases of nodes. */
 const MAX_JITTER_MS = 25;
-/** A longer stall is logged, and does not count against timeouts of tasks either. */
+/**
+ * If a tick is later than this, the stall is logged, and it counts neither against the leases of
+ * nodes nor against the timeouts of tasks.
+ */
 const STALL_MS = 500;
 const UNFIT_TO_LEAD = { clockWrong: 'its clock is wrong', diskFull: 'its disk is nearly full' };
 
-/** Begins and ends the leaderships of this manager, and keeps what outlives them. */
+/**
+ * Begins and ends the leaderships of this manager, and holds the data that outlives a single
+ * leadership.
+ */
 export class LeaderRole {
   /** Null unless this manager leads and has applied all entries of earlier terms. */
   leadership: Leadership | null = null;
@@ -89,6 +95,7 @@ export class LeaderRole {
         name,
         capacityBytes: monitor.machines.heapCapacities.get(id) ?? null,
       }));
+
     this.#host = {
       config,
       clock,
@@ -145,14 +152,15 @@ export class LeaderRole {
     const { proposals, transfer } = this.#options;
     const { leadership } = this;
     if (leadership === null) return false;
+
     return proposals.pack(
       () => leadership.time.nowMs(),
       encodeBatch,
       (data): AppendResult => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
-        // During a transfer, commands stay queued: they are proposed if it fails, rejected if it
-        // succeeds.
+        // During a transfer of leadership, commands stay queued. They will be proposed if the
+        // transfer fails, and rejected if the transfer succeeds.
         return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
           transfer.successor !== NO_SERVER
@@ -164,8 +172,9 @@ export class LeaderRole {
   }
 
   /**
-   * Whether new submits must wait. They do while committed entries are not applied, assignments are
-   * not sent, or worker reports that drain a large backlog are pending.
+   * Returns whether new submits must wait. They wait while committed entries have not been applied,
+   * while assignments have not been sent, and while there is a large backlog and reports of workers
+   * are waiting for their commit.
    */
   holdsSubmits(): boolean {
     const { machine, proposals } = this.#options;
@@ -187,26 +196,33 @@ export class LeaderRole {
       const next = leader() ?? members.entry(transfer.successor);
       leadership.end({ type: 'end', reason: 'leadershipMoved', leader: next?.api ?? null });
     }
+
     if (raft.isLeader || proposals.queued === 0) return;
     // During a transfer, callers wait until they can be redirected to the new leader.
     if (transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
       proposals.rejectQueued(noLeaderError(leader()));
   }
 
-  /** Takes a handoff state of the current leader, from which the next leadership here begins. */
+  /**
+   * Stores the handoff state that the current leader has sent. If this manager becomes the next
+   * leader, it will begin from that state.
+   */
   receive(handoff: HandoffState): void {
     this.#handoffCache.receive(handoff, this.#options.clock.nowMs());
     if (handoff.lagMs !== undefined) this.#options.onLag(handoff.lagMs);
   }
 
-  /** Uses Raft's connection: a new one could wait behind thousands of workers that connect. */
+  /**
+   * Passes the heartbeats of workers on to the leader. This uses Raft's connection, because a new
+   * connection could be queued behind thousands of connecting workers.
+   */
   routeHeartbeats(heartbeats: readonly WorkerHeartbeat[], leader: ServerId): void {
     const { config, transport } = this.#options;
     if (leader === config.serverId) this.leadership?.recordHeartbeats(heartbeats);
     else transport.sendWorkerHeartbeats(leader, heartbeats);
   }
 
-  /** A follower extrapolates from the last time that a leader sent. */
+  /** Returns the cluster time. A follower extrapolates it from the last time that a leader sent. */
   clusterMs(): ClusterTime {
     const { machine, clock } = this.#options;
     return (
@@ -220,7 +236,10 @@ export class LeaderRole {
     this.leadership?.tick(nowMs);
   }
 
-  /** Called with each tick, so that this manager's own delays count against no node and no task. */
+  /**
+   * Called with each tick, so that this manager's own delays are not counted against the leases of
+   * nodes or the timeouts of tasks.
+   */
   accountForDelay({ nowMs, lateMs, stalledMs }: Ticks): void {
     const { config, counters, logger } = this.#options;
     this.#tickLateMs = lateMs;
@@ -228,10 +247,12 @@ export class LeaderRole {
       counters.stalls += 1;
       counters.stallMs += lateMs;
     }
+
     if (lateMs > STALL_MS) {
       const elapsedMs = Math.max(stalledMs, lateMs);
       this.leadership?.onStall(elapsedMs, nowMs);
-      // One that is alone and does not lead yet is busy with its own start, and nobody waits for it.
+      // A manager that is alone and does not lead yet is still busy starting. Nobody is waiting for
+      // it, so the stall needs no warning.
       const level = config.isAlone === true && this.leadership === null ? 'info' : 'warn';
       logger.log(level, 'the event loop was blocked, so this manager could not react', {
         elapsedMs: Math.round(elapsedMs),
@@ -244,7 +265,8 @@ export class LeaderRole {
 
   verifyIfDue(nowMs: MonotonicTime): void {
     const { monitor, verifier, propose } = this.#options;
-    // Skip it while disks are short, because hashing a snapshot keeps deleted records on disk.
+    // Skip the verification while disk space is short, because the snapshot that is being hashed
+    // keeps deleted records on disk.
     if (this.leadership === null || isAtLeast(monitor.diskLevel, 'short')) return;
     if (verifier.takeDue(nowMs)) propose([{ type: 'verify' }], 32).catch(() => undefined);
   }
@@ -266,7 +288,10 @@ export class LeaderRole {
       if (id !== config.serverId) transport.sendHandoff(id, handoff);
   }
 
-  /** Hands over at most once until healthy again: a re-election shows there is no better leader. */
+  /**
+   * Hands leadership over because this manager is unfit to lead. That happens at most once until
+   * the manager is healthy again, because if it is re-elected, there is no better leader.
+   */
   #stepDown(reason: keyof typeof UNFIT_TO_LEAD): void {
     const { voters, logger } = this.#options;
     if (this.#steppedDown || voters().length === 1) return;

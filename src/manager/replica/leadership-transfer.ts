@@ -13,7 +13,10 @@ export interface TransferHost {
   readonly alive: () => boolean;
 }
 
-/** Lets a planned stop take a round trip or two, not an election timeout (thesis, section 3.10). */
+/**
+ * Transfers leadership to another manager, so that a planned stop interrupts the cluster for a
+ * round trip or two instead of an election timeout (thesis, section 3.10).
+ */
 export class LeadershipTransfer {
   /** The target of the current transfer; 0 if there is none. */
   successor: ServerId = NO_SERVER;
@@ -29,14 +32,19 @@ export class LeadershipTransfer {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** `to` 0 picks the best successor. Resolves within `timeoutMs` with whether leadership moved. */
+  /**
+   * Transfers leadership to `to`, or to the best successor if `to` is NO_SERVER. Resolves within
+   * `timeoutMs` with whether leadership has moved.
+   */
   async run({ raft, step, alive }: TransferHost, to: ServerId = NO_SERVER): Promise<boolean> {
     const clock = this.#clock;
     const { term } = raft;
     const startedAt = clock.nowMs();
     if (step({ type: 'transferLeadership', to }).code !== 'ok') return false;
+
     this.successor = raft.transferringTo;
     this.#counters.transfers += 1;
+
     const pending = (): boolean =>
       raft.isLeader && raft.term === term
         ? raft.transferringTo !== NO_SERVER
@@ -44,9 +52,11 @@ export class LeadershipTransfer {
     while (alive() && pending() && clock.nowMs() - startedAt < this.#timeoutMs)
       await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
+
     if (!alive()) return true;
     const done = raft.term > term;
     if (done) this.#counters.transfersDone += 1;
+
     const fields = {
       leaderServerId: raft.leader,
       term: raft.term,

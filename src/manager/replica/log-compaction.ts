@@ -31,7 +31,7 @@ export class LogCompaction {
     this.#retainedBytes = retainedBytes;
   }
 
-  /** Starts with a log that ends at `applied`, and counts as empty. */
+  /** Starts counting afresh, as if the log were empty and began after `applied`. */
   begin(applied: SnapshotMeta): void {
     this.#marks = new Denque();
     this.#bytes = 0;
@@ -60,7 +60,10 @@ export class LogCompaction {
     this.#marks.push({ index, term, bytes: this.#bytes, configuration });
   }
 
-  /** The position to compact up to, or null. Never beyond `durable`, the persisted state. */
+  /**
+   * Returns the position up to which the log should be compacted now, or null if nothing is due.
+   * The position is never beyond `durable`, which is the position of the persisted state.
+   */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const kept = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
     let found: Mark | null = null;
@@ -69,6 +72,7 @@ export class LogCompaction {
       found = head;
       this.#marks.shift();
     }
+
     return found === null || found.index === 0
       ? null
       : { index: found.index, term: found.term, configuration: found.configuration };

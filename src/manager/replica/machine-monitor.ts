@@ -41,11 +41,11 @@ export class MachineMonitor {
   readonly disk: () => DiskSpace | null;
   /** How far this machine's clock is ahead of those of most managers; null if they do not agree. */
   clockOffsetMs: number | null = null;
-  /** The worst level among the disks of the best quorum. */
+  /** The worst disk level within the quorum of managers that have the best disks. */
   diskLevel: DiskLevel = 'ample';
-  /** The bytes per second that those disks can take. */
+  /** How many bytes per second can safely be written to the disks of that quorum. */
   writeRate = safeWriteRate(null);
-  /** The bytes of tasks that they can take at once. */
+  /** How many bytes of tasks the disks of that quorum can take at once. */
   capacityBytes = Number.POSITIVE_INFINITY;
   /** Whether the last automatic backup of this manager has failed. Set by the backup schedule. */
   isBackupFailing = false;
@@ -63,6 +63,7 @@ export class MachineMonitor {
   tick(nowMs: MonotonicTime): void {
     if (nowMs < this.#nextBroadcastAt) return;
     this.#nextBroadcastAt = nowMs + BROADCAST_MS;
+
     const { self, clock, broadcast, heapCapacityBytes } = this.#options;
     const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
     const status: MachineStatus = {
@@ -78,12 +79,15 @@ export class MachineMonitor {
     };
     broadcast(status);
     this.machines.record(self, status, nowMs);
+
     const voters = this.#options.voters();
     this.#compareClock(this.machines.clocks.date(voters, nowMs), status.wallMs);
+
     const { level, writeRate, capacityBytes } = this.machines.getQuorumDisks(voters, nowMs);
     this.diskLevel = level;
     this.writeRate = writeRate;
     this.capacityBytes = capacityBytes;
+
     this.#firstTickAt ??= nowMs;
     // Wait for the first reports: right after a start, the other managers only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
@@ -94,7 +98,8 @@ export class MachineMonitor {
     const { self, clock, flags: own, managers, storedFlags } = this.#options;
     return managers().map(({ id, name }) => {
       const current = id === self ? own : this.machines.getStatus(id, clock.nowMs())?.flags;
-      // An old report comes last, because an earlier leader may have stored a newer one.
+      // An outdated report is the last choice, because an earlier leader may have stored newer
+      // flags in the state.
       const flags = current ?? storedFlags(id) ?? this.machines.getFlags(id);
       return { id, name, isRunning: current !== undefined, flags };
     });
@@ -113,7 +118,7 @@ export class MachineMonitor {
     });
   }
 
-  /** Reports with the next tick. */
+  /** Makes the next tick send this manager's status to the other managers. */
   broadcastSoon(): void {
     this.#nextBroadcastAt = 0;
   }
@@ -125,8 +130,10 @@ export class MachineMonitor {
   }
 
   /**
-   * A follower with a full disk falls behind rather than failing a write. If the quorum needs it,
-   * it continues on its reserve: submits are rejected then, and a purge must still commit.
+   * Whether this manager ignores new entries. A follower with a full disk falls behind rather than
+   * failing a write. But if no quorum is possible without a full disk, the follower continues on
+   * its reserve of space. Submits are rejected in that case, and a purge must still be able to
+   * commit.
    */
   get dropsEntries(): boolean {
     return !this.#needsFullDisks && this.isDiskAt('full');

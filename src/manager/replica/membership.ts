@@ -28,7 +28,7 @@ export interface MembershipHost {
   requestTick(): void;
   silentMs(server: ServerId): number;
   connectedMs(server: ServerId): number;
-  /** Such a manager is connected, but takes no part in Raft. */
+  /** A manager that has diverged is still connected, but takes no part in Raft. */
   hasDiverged(server: ServerId): boolean;
 }
 
@@ -37,7 +37,10 @@ interface PendingRequest {
   readonly deadline: number;
   readonly resolve: (entry: ManagerEntry) => void;
   readonly reject: (error: QuorateError) => void;
-  /** The log index of its configuration; null if it is not proposed yet. */
+  /**
+   * The log index of the configuration that was proposed for this request, and the manager that it
+   * concerns. Null until the configuration has been proposed.
+   */
   proposed: { readonly index: LogIndex; readonly manager: ManagerEntry } | null;
 }
 
@@ -45,7 +48,10 @@ interface PendingRequest {
 const CHECK_MS = 200;
 const REQUEST_MS = 10_000;
 
-/** Changes the membership on the leader: requests first, one at a time, then `reconcile`. */
+/**
+ * Changes the membership on the leader. Requests are carried out one at a time. When no request is
+ * waiting, `reconcile` decides whether the membership needs another change.
+ */
 export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
@@ -97,14 +103,17 @@ export class Membership {
     const nowMs = this.#host.clock.nowMs();
     if (nowMs - this.#checkedAt < CHECK_MS) return;
     this.#checkedAt = nowMs;
+
     const status = this.#host.status();
     this.lag.observe(status, nowMs);
     if (status === null) {
       this.#rejectAll();
       return;
     }
+
     this.#settleDone(status, nowMs);
     if (status.configurationIndex > status.commit) return;
+
     const next = this.#pending.find(({ proposed }) => proposed === null);
     if (next === undefined) this.#reconcile(status.configuration);
     else this.#execute(next, status.configuration);
@@ -116,6 +125,7 @@ export class Membership {
       this.#settle(pending, decision);
       return;
     }
+
     const outcome = this.#host.step({ type: 'changeMembership', target: decision.target });
     if (outcome.code === 'proposed')
       pending.proposed = { index: outcome.first, manager: decision.manager };
@@ -148,6 +158,7 @@ export class Membership {
     for (const [id, addresses] of members.moved) {
       const decision = move(id, addresses)(configuration, this.health);
       if (decision.code !== 'target') continue;
+
       logger.log('info', 'a manager has moved to another address', {
         name: decision.manager.name,
         server: id,
@@ -156,6 +167,7 @@ export class Membership {
       step({ type: 'changeMembership', target: decision.target });
       return;
     }
+
     const target = reconcile(configuration, this.health);
     if (target === null) return;
     const outcome = step({ type: 'changeMembership', target });

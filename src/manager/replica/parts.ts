@@ -67,7 +67,10 @@ export interface ReplicaOptions {
   readonly divergenceStore?: DivergenceStore;
 }
 
-/** What the parts may ask of their replica. No part calls it during its construction. */
+/**
+ * What the parts may ask of their replica. A part must not call these functions while it is being
+ * constructed.
+ */
 export interface PartsHost extends TickerHost {
   /** Throws before the start. */
   readonly core: () => Raft;
@@ -91,7 +94,10 @@ export interface PartsHost extends TickerHost {
 
 export type Parts = Readonly<ReturnType<typeof createParts>>;
 
-/** Allows for syncs of 2 s: a write waits for the batch before it, then for its own. */
+/**
+ * This limit allows for syncs that take 2 s each, because a write first waits for the previous
+ * batch to be synced, and then for its own batch.
+ */
 const MAX_WRITE_MS = 5000;
 
 /** Creates the Raft core from the recovered storage. Throws if that is inconsistent. */
@@ -111,6 +117,7 @@ export function createCore(options: ReplicaOptions): Raft {
     maxWriteTicks: Math.max(electionTicks, Math.ceil(MAX_WRITE_MS / timing.tickMs)),
     ...options.raft,
   };
+
   return new Raft(
     {
       id: recovered.identity.serverId,
@@ -331,8 +338,9 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     fail,
   });
 
-  // During a transfer, a follower waits longer for its leader. For just as long, the follower must
-  // not help to elect another manager, whose own packets from the leader may have been dropped.
+  // While a long message from the leader is arriving, a follower waits longer for its leader. For
+  // just as long, the follower must not help to elect another manager, whose own packets from the
+  // leader may have been dropped.
   const awaitsTransfer = (): boolean =>
     heartbeatDelay.isTransferring(clock.nowMs()) &&
     isAlive() &&
@@ -346,9 +354,11 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
         heartbeatDelay.recordTransfer(message.from, clock.nowMs());
       else if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
         heartbeatDelay.record(message, clock.nowMs());
+
       if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)
         return;
       if (message.type === 'preVoteRequest' && awaitsTransfer()) return;
+
       // A stopping manager must not take over leadership.
       if (message.type !== 'timeoutNow' || isRunning()) step({ type: 'message', message });
     },

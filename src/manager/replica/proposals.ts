@@ -38,11 +38,12 @@ export interface ProposalLimits {
  */
 export type ProposalClass = 'client' | 'worker' | 'internal';
 
-/** A batch ends here, or at MAX_BATCH_BYTES. */
+/** A batch is closed when it reaches this many commands, or MAX_BATCH_BYTES. */
 const MAX_BATCH_COMMANDS = 4096;
 /**
- * The limit of an entry as it is encoded, whatever its callers have estimated. It is half of a frame
- * between peers, so that the record of a task also fits, with all that its attempts add.
+ * The maximum size of an encoded entry, regardless of the sizes that callers have estimated. The
+ * limit is half of a frame between peers, so that a task's record still fits into a frame after its
+ * attempts have added their data.
  */
 export const MAX_ENTRY_BYTES = 32 << 20;
 const RETRY_AFTER_MS = 250;
@@ -53,7 +54,10 @@ export type AppendResult = { readonly index: LogIndex; readonly term: Term } | '
 /** Returns a command of at most `maxBytes` for the leader to append to a batch, or null. */
 export type BatchCompleter = (batch: CommandBatch, maxBytes: number) => Command | null;
 
-/** Commands until they are applied: queued, then batched in the log in order. Limits count both. */
+/**
+ * Tracks proposed commands until they are applied. Commands first wait in a queue, and are then
+ * appended to the log in batches, in order. The limits count the commands in both stages.
+ */
 export class Proposals {
   readonly stats = {
     proposals: 0,
@@ -74,7 +78,10 @@ export class Proposals {
   /** A batch that the log was too busy for. It must be proposed before all others. */
   #deferred: { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null = null;
 
-  /** `onUnencodable` is called with each error that a proposal gets because of its content. */
+  /**
+   * `onUnencodable` is called whenever a proposal is rejected because it is too large or cannot be
+   * encoded.
+   */
   constructor(limits: ProposalLimits, onUnencodable: (error: QuorateError) => void = () => {}) {
     this.#limits = limits;
     this.#onUnencodable = onUnencodable;
@@ -103,7 +110,8 @@ export class Proposals {
     const { maxCommands, maxBytes, timeoutMs } = this.#limits;
     if (kind !== 'internal') {
       const factor = kind === 'worker' ? 2 : 1;
-      // A proposal above the limits is accepted if nothing else waits, or it could never be.
+      // A proposal that exceeds the limits is accepted if nothing else is waiting. Otherwise such a
+      // proposal could never be accepted.
       if (
         this.pendingCommands > 0 &&
         (this.pendingCommands + commands.length > maxCommands * factor ||
@@ -120,11 +128,13 @@ export class Proposals {
         );
       }
     }
+
     this.stats.proposals += 1;
     this.stats.commands += commands.length;
     this.pendingCommands += commands.length;
     this.pendingBytes += bytes;
     if (kind === 'worker') this.pendingOfWorkers += 1;
+
     return new Promise((resolve, reject) => {
       this.#queue.push({
         commands,
@@ -138,7 +148,10 @@ export class Proposals {
     });
   }
 
-  /** Proposes queued commands in batches until the log is busy. Returns whether any was. */
+  /**
+   * Proposes the queued commands in batches until the log is busy. Returns whether any batch was
+   * appended.
+   */
   pack(
     now: () => ClusterTime,
     encode: (batch: CommandBatch) => Uint8Array,
@@ -150,6 +163,7 @@ export class Proposals {
       const packed = this.#deferred ?? this.#nextBatch(now, encode, complete);
       this.#deferred = null;
       if (packed === null) return appendedAny;
+
       const appended = append(packed.data);
       if (appended === 'busy') {
         this.#deferred = packed;
@@ -159,6 +173,7 @@ export class Proposals {
         for (const proposal of packed.proposals) this.#reject(proposal, notProposed());
         return appendedAny;
       }
+
       appendedAny = true;
       this.stats.batches += 1;
       this.#abandonFrom(appended.index);
@@ -190,12 +205,14 @@ export class Proposals {
         (bytes + head.bytes > MAX_BATCH_BYTES || count + head.commands.length > MAX_BATCH_COMMANDS)
       )
         break;
+
       this.#queue.shift();
       proposals.push(head);
       bytes += head.bytes;
       count += head.commands.length;
     }
     if (proposals.length === 0) return null;
+
     const commands: Command[] = [];
     for (const proposal of proposals)
       for (const command of proposal.commands) commands.push(command);
@@ -205,8 +222,10 @@ export class Proposals {
       commands.push(last);
       proposals.push(this.#leaderProposal(last));
     }
+
     const data = encodeEntry(batch, encode);
     if (!(data instanceof QuorateError)) return { batch, data, proposals };
+
     const rest = this.#keepStorable(proposals, batch.at, encode);
     // Change the array in place, because the scheduler identifies the batch by it. An assignment
     // that relied on a removed command is harmless, as `apply` checks it again.
@@ -215,7 +234,10 @@ export class Proposals {
     return { batch, data: encode(batch), proposals: rest };
   }
 
-  /** Rejects the proposals that cannot be stored, and queues those again that do not fit any more. */
+  /**
+   * Returns the proposals that fit into one entry. A proposal that cannot be stored even on its own
+   * is rejected, and the proposals that no longer fit go back to the front of the queue.
+   */
   #keepStorable(
     proposals: readonly Proposal[],
     at: ClusterTime,
@@ -231,11 +253,13 @@ export class Proposals {
         this.#reject(proposal, data);
         continue;
       }
+
       bytes += data.length;
       // The command that the leader has added belongs to this batch, and is small.
       const isAdded = proposal.deadline === Number.POSITIVE_INFINITY;
       (bytes <= MAX_ENTRY_BYTES || isAdded ? kept : later).push(proposal);
     }
+
     for (const proposal of later.reverse()) this.#queue.unshift(proposal);
     return kept;
   }
@@ -256,7 +280,10 @@ export class Proposals {
     };
   }
 
-  /** Takes the batch of an entry being applied (null if not ours), and abandons older batches. */
+  /**
+   * Called when an entry is about to be applied. Removes and returns the entry's batch, or null if
+   * this manager did not propose the entry. Older batches are abandoned.
+   */
   take(index: LogIndex, term: Term): InFlightBatch | null {
     for (
       let head = this.#inFlight.peekFront();
@@ -285,7 +312,10 @@ export class Proposals {
     }
   }
 
-  /** The entry will never be committed. */
+  /**
+   * Called when the core will not report the outcome of an entry. The entry's callers are told that
+   * the outcome is unknown.
+   */
   rejected(index: LogIndex, term: Term): void {
     for (let i = 0; i < this.#inFlight.length; i += 1) {
       const candidate = this.#inFlight.peekAt(i) as InFlightBatch;
@@ -323,7 +353,10 @@ export class Proposals {
       this.#abandon(head);
   }
 
-  /** Rejects expired proposals. Deadlines are ordered, so each loop stops at a future one. */
+  /**
+   * Rejects expired proposals. The proposals are in the order of their deadlines, so each loop
+   * stops at the first deadline that has not passed.
+   */
   expire(nowMs: MonotonicTime): void {
     for (
       let head = this.#queue.peekFront();
@@ -334,6 +367,7 @@ export class Proposals {
       if (!head.settled) this.stats.timedOut += 1;
       this.#reject(head, notProposed());
     }
+
     // The deferred batch will still be proposed with all its commands, so their outcome is unknown.
     if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
     for (let i = 0; i < this.#inFlight.length; i += 1)
@@ -399,7 +433,10 @@ export class Proposals {
   }
 }
 
-/** The data of a log entry, or why the batch cannot be one. */
+/**
+ * Encodes a batch as the data of a log entry, or returns an error that says why it cannot be
+ * stored.
+ */
 function encodeEntry(
   batch: CommandBatch,
   encode: (batch: CommandBatch) => Uint8Array,
@@ -409,6 +446,7 @@ function encodeEntry(
       code,
       `a ${batch.commands[0]?.type} command cannot be stored, and had no effect: ${reason}`,
     );
+
   try {
     const data = encode(batch);
     return data.length <= MAX_ENTRY_BYTES

@@ -6,14 +6,17 @@ import { formatDivergence } from './errors.js';
 import type { Replica } from './replica.js';
 
 /**
- * Tests whether managers can carry a quorum. An open connection and a short lag do not show that: a
- * disk may hang, and one entry may hold many tasks.
+ * Tests whether managers are fit to be part of a quorum. An open connection and a short lag do not
+ * prove that, because a disk may hang, and a single entry may hold many tasks.
  */
 
 const READY_TIMEOUT_MS = 2000;
 /** Anybody may call /readyz, so the writes that it causes are limited. */
 const MIN_SYNC_INTERVAL_MS = 1000;
-/** Covers two status reports of each manager, and is shorter than a client's attempt. */
+/**
+ * This is long enough for two status reports from each manager, and shorter than the time that a
+ * client allows for one attempt of a request.
+ */
 const PROBE_TIMEOUT_MS = 3000;
 const POLL_MS = 20;
 
@@ -50,7 +53,10 @@ export class Readiness {
       : null;
   }
 
-  /** Callers share one probe, even an overdue one, so nothing piles up behind a hanging disk. */
+  /**
+   * Tests the disk and a linearizable read. All callers share the current probe, even after it has
+   * timed out, so that probes do not pile up behind a hanging disk.
+   */
   #probe(): Promise<string | null> {
     this.#pending ??= new Promise((resolve) => {
       let problem = `its disk has not synced a write within ${READY_TIMEOUT_MS / 1000} s`;
@@ -60,6 +66,7 @@ export class Readiness {
         this.#pending = null;
         resolve(result);
       };
+
       const run = async (): Promise<void> => {
         await this.#sync();
         problem = 'it is catching up with the leader, or the leader cannot reach a majority';
@@ -100,14 +107,17 @@ export async function probeVoters(
     isCaughtUp: (server: ServerId) =>
       health.isReachable(server) && replica.getReadyIndex(server) > lastIndex,
   };
+
   const isSettled = (): boolean =>
     suffices(probed) ||
     replica
       .status()
       .configuration.voters.every((id) => probed.isCaughtUp(id) || !health.isReachable(id));
+
   if (!suffices(probed)) replica.appendEmptyEntry();
   const deadline = clock.nowMs() + PROBE_TIMEOUT_MS;
   while (replica.isLeader && !isSettled() && clock.nowMs() < deadline) await sleep(clock, POLL_MS);
+
   if (!replica.isLeader || replica.status().term !== term) throw replica.noLeader();
   return probed;
 }

@@ -14,7 +14,7 @@ interface Round {
   index: LogIndex | null;
 }
 
-/** Concurrent rounds, so that new readers need not wait for the previous round. */
+/** Up to this many rounds run at once, so that new readers need not wait for the previous round. */
 const MAX_ROUNDS = 4;
 
 /**
@@ -49,6 +49,7 @@ export class Reads {
   /** Starts a round for all waiting readers. `requestIndex` returns false if no leader is known. */
   begin(nowMs: MonotonicTime, requestIndex: (context: number) => boolean): void {
     if (this.#waiting.length === 0 || this.#open.length >= MAX_ROUNDS) return;
+
     const round: Round = {
       context: this.#nextContext,
       startedAt: nowMs,
@@ -58,6 +59,7 @@ export class Reads {
     this.#nextContext += 1;
     this.#waiting = [];
     this.rounds += 1;
+
     if (requestIndex(round.context)) this.#open.push(round);
     else for (const reader of round.readers) reader.reject(noLeader());
   }
@@ -100,6 +102,7 @@ export class Reads {
       this.#open.splice(i, 1);
       this.#waiting = [...round.readers, ...this.#waiting];
     }
+
     let kept = 0;
     for (const reader of this.#waiting) {
       if (reader.deadline <= nowMs) reader.reject(noLeader());

@@ -29,6 +29,7 @@ export class RepairLog {
   observe(raft: Raft): void {
     if (raft.isRepairing === this.#repairing) return;
     this.#repairing = raft.isRepairing;
+
     if (this.#repairing)
       this.#logger.log(
         'error',

@@ -115,6 +115,7 @@ export class Replica {
     this.config = options.config;
     this.members = options.members;
     this.storagePort = options.storage;
+
     const parts = createParts(options, {
       core: () => this.#core,
       isAlive: () => this.#alive,
@@ -134,6 +135,7 @@ export class Replica {
       writeFailed: (error) => this.#writeFailed(error),
       fail: (error) => this.#fail(error),
     });
+
     this.#parts = parts;
     this.#machine = parts.machine;
     this.work = parts.work;
@@ -149,17 +151,21 @@ export class Replica {
   /** Loads the state and connects to the other managers. Rejects if the stored data is unusable. */
   async start(): Promise<void> {
     if (this.#phase !== 'new') throw new Error('this replica was started before; make a new one');
+
     await this.#machine.restore(this.#options.preload);
     const { recovered } = this.storagePort;
     this.#raft = createCore(this.#options);
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);
     this.members.learnAddresses(recovered.identity.serverId, this.config.at);
+
     this.#phase = 'running';
     this.#parts.repairLog.start(this.#raft, recovered.damage);
     if (this.verifier.divergence !== null) this.#leaveService(this.verifier.divergence);
     this.monitor.tick(this.#clock.nowMs());
+
     await this.#options.transport.start(this.#parts.transportEvents);
     this.#parts.ticker.start();
+
     const { voters } = recovered.base.configuration;
     // If this manager is the only voter, it does not need to wait for an election timeout.
     if (voters.length === 1 && voters[0] === this.config.serverId) this.#step({ type: 'campaign' });
@@ -289,6 +295,7 @@ export class Replica {
     if (!this.#alive) throw stoppingError();
     // While a snapshot is being installed, memory and disk hold different states.
     if (this.isReplacing) throw this.noLeader();
+
     try {
       return read();
     } catch (error) {
@@ -404,11 +411,13 @@ export class Replica {
       this.#parts.proposals.rejectQueued(stoppingError());
       await this.#drain();
     }
+
     if (this.#raft !== null) this.#parts.leaderChanges.leave(this.#raft, 'shutdown');
     this.role.leadership = null;
     if (this.#phase !== 'failed') this.#phase = 'stopped';
     this.#parts.ticker.stop();
     this.#rejectAll();
+
     await Promise.all([this.verifier.close(), this.#parts.groupCommit.close()]);
     await this.#options.transport.close();
     await this.#parts.snapshots.close();
@@ -426,6 +435,7 @@ export class Replica {
       clock.nowMs() < deadline
     )
       await sleep(clock, 5);
+
     this.#machine.writer.writeSoon();
     while (
       this.#alive &&
@@ -494,6 +504,7 @@ export class Replica {
   #iterate(): void {
     this.#iterationScheduled = false;
     if (!this.#alive || this.#raft === null) return;
+
     this.#iterating = true;
     let more = false;
     try {
@@ -503,6 +514,7 @@ export class Replica {
     } finally {
       this.#iterating = false;
     }
+
     if (more) this.#wake();
     this.work.wake();
     if (this.#isBusy) this.#parts.ticker.wake();
@@ -525,6 +537,7 @@ export class Replica {
   /** Returns how many ticks the replica can sleep before something may be due. */
   #getIdleTicks(): number {
     if (this.#phase !== 'running' || this.#isBusy) return 1;
+
     const { tickMs, workerHeartbeatMs } = this.config.timing;
     const idleMs = Math.min(
       MAX_SLEEP_MS,
@@ -532,6 +545,7 @@ export class Replica {
       workerHeartbeatMs / 3,
       this.leadership?.getIdleMs() ?? Number.POSITIVE_INFINITY,
     );
+
     const { idleTicks } = this.#core;
     // While a timeout is running, Raft must not miss a tick. So never sleep for more ticks than the
     // ticker can deliver at once.
@@ -545,6 +559,7 @@ export class Replica {
     const isReady = this.leadership !== null && !this.isStopping;
     const last = this.#announced;
     if (term === last.term && leaderId === last.leaderId && isReady === last.isReady) return;
+
     this.#announced = { term, leaderId, isReady };
     for (const listener of this.#leaderListeners) listener();
   }
@@ -555,6 +570,7 @@ export class Replica {
     const { role, counters, reads, proposals, effectRunner, groupCommit } = this.#parts;
     counters.iterations += 1;
     reads.begin(startedAt, (context) => raft.step({ type: 'read', context }).code === 'ok');
+
     let more = true;
     while (more) {
       const packed = role.proposeQueued(raft);
@@ -563,9 +579,11 @@ export class Replica {
       const applied = effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
       this.#checkRole(raft);
       if (applied) role.leadership?.iterate();
+
       more = packed || drained || applied || (role.leadership !== null && proposals.ready);
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
+
     const updatesLeft = role.leadership?.sendAssignments() ?? false;
     groupCommit.startWrite();
     const encoded = this.#machine.encodeSlice();
@@ -581,6 +599,7 @@ export class Replica {
     const nowMs = this.#clock.nowMs();
     const sentAt = Math.max(this.#parts.ticker.dueAt, this.#heartbeatRoundAt);
     if (nowMs - sentAt < heartbeatTicks * tickMs || !this.isLeader || this.#iterating) return;
+
     this.#heartbeatRoundAt = nowMs;
     this.#step(HEARTBEAT_ROUND);
     try {
@@ -612,11 +631,13 @@ export class Replica {
       this.membership.tick();
     }
     if (!this.#alive) return;
+
     this.role.accountForDelay(ticks);
     const graceTicks = this.#parts.heartbeatDelay.getGraceTicks(nowMs);
     for (let count = 0; count < ticks.count; count += 1)
       this.#step({ type: 'tick', stalled: stalledMs > 0, graceTicks });
     if (this.#raft !== null) this.#checkRole(this.#raft);
+
     this.monitor.tick(nowMs);
     try {
       this.role.tick(nowMs);
@@ -624,8 +645,10 @@ export class Replica {
       this.#fail(error);
       return;
     }
+
     this.membership.tick();
     this.role.verifyIfDue(nowMs);
+
     // Do not let proposals time out while a large entry is still being sent. The caller would
     // submit its commands again, and the second copy would queue up behind the first.
     if (!this.#parts.heartbeatDelay.isTransferring(nowMs)) this.#parts.proposals.expire(nowMs);
@@ -674,12 +697,14 @@ export class Replica {
   /** Stops at once after a fatal error. Sends and writes nothing more. */
   #fail(cause: unknown): void {
     if (!this.#alive) return;
+
     const error = cause instanceof Error ? cause : new Error(String(cause));
     this.#phase = 'failed';
     this.#parts.ticker.stop();
     this.#options.logger.log('error', 'this manager stops because of a fatal error', {
       error: error.stack ?? error.message,
     });
+
     this.#stopWork('fatalError');
     this.#options.transport.close().catch(() => undefined);
     this.#options.onFatal(error);

@@ -46,21 +46,27 @@ export interface SnapshotHost {
   isTooLargeFor(to: ServerId): boolean;
 }
 
-/** How long the sender keeps a snapshot for resuming. It pins deleted records on disk. */
+/**
+ * How long the sender keeps a snapshot open, so that a broken stream can resume. An open snapshot
+ * keeps deleted records on disk.
+ */
 const READER_TTL_MS = 30_000;
 /** How long the receiver keeps what it has staged of a broken stream. */
 const STAGE_TTL_MS = 60_000;
-/** The pause after the first failure, which doubles with each further one. */
+/** The pause after the first failure. The pause doubles with each further failure. */
 const MIN_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 5000;
-/** The pause after a snapshot that did not fit, in which its space is reclaimed. */
+/**
+ * After a snapshot did not fit on the disk, the receiver refuses snapshots for this long, so that
+ * the space of the partial snapshot can be reclaimed.
+ */
 const NO_SPACE_PAUSE_MS = 15_000;
 
 interface Outgoing {
   readonly term: Term;
   reader: SnapshotReader | null;
   failures: number;
-  /** Whether a stream is in progress, or the pause before it. */
+  /** Whether a stream is in progress, or is about to start after a pause. */
   busy: boolean;
   /** Ends the pause, or closes a reader that is no longer needed. */
   timer: Timer | null;
@@ -86,7 +92,7 @@ export class Snapshots {
   readonly #outgoing = new Map<ServerId, Outgoing>();
   #incoming = false;
   #kept: ResumableStage | null = null;
-  /** The commit index and the time at which a snapshot last did not fit. */
+  /** The commit index and the time when a snapshot last failed to fit on the disk. */
   #noSpace: { readonly commit: LogIndex; readonly at: number } | null = null;
 
   constructor(host: SnapshotHost) {
@@ -110,11 +116,13 @@ export class Snapshots {
     // Wait for a stream in progress, even of an earlier term. A pause from an earlier term is
     // cancelled.
     if (peer?.busy === true && (peer.term === term || peer.timer === null)) return;
+
     if (peer === undefined || peer.term !== term) {
       if (peer !== undefined) this.#closeReader(peer);
       peer = { term, reader: null, failures: 0, busy: false, timer: null };
       this.#outgoing.set(to, peer);
     }
+
     const { failures } = peer;
     const current = peer;
     current.busy = true;
@@ -125,6 +133,7 @@ export class Snapshots {
         (error: unknown) => this.#sendEnded(to, current, false, error),
       );
     };
+
     current.timer?.cancel();
     current.timer = null;
     if (failures === 0) start();
@@ -139,11 +148,13 @@ export class Snapshots {
     const host = this.#host;
     const { alive, term } = host.now();
     if (!alive || term !== peer.term) return false;
+
     // An old snapshot is useful only if the log still has all entries after it.
     if (peer.reader !== null && peer.reader.meta.index + 1 < host.firstIndex())
       this.#closeReader(peer);
     peer.reader ??= await host.storage.openSnapshot();
     const { reader } = peer;
+
     host.logger.log(
       'info',
       'sending a snapshot to a manager that needs entries which are no longer in the log',
@@ -156,7 +167,10 @@ export class Snapshots {
     });
   }
 
-  /** If this manager's own state is damaged, it must stop. It is repaired at the next start. */
+  /**
+   * Passes the chunks on. If reading them shows that this manager's own state is damaged, the
+   * manager stops, and its next start repairs the damage.
+   */
   async *#read(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     try {
       for await (const chunk of chunks) {
@@ -178,6 +192,7 @@ export class Snapshots {
       this.#closeReader(peer);
       return;
     }
+
     if (ok) {
       this.stats.sent += 1;
       this.#closeReader(peer);
@@ -195,6 +210,7 @@ export class Snapshots {
         ...(error === null ? {} : { error: String(error) }),
       });
     }
+
     host.sent(to, ok);
   }
 
@@ -222,6 +238,7 @@ export class Snapshots {
     const host = this.#host;
     const current = host.now();
     if (!current.alive || this.#incoming || current.installing || term < current.term) return false;
+
     const message: InstallSnapshot = {
       type: 'installSnapshot',
       from,
@@ -235,8 +252,10 @@ export class Snapshots {
       for await (const _ of chunks) break;
       return true;
     }
+
     if (this.#noSpace !== null && host.clock.nowMs() < this.#noSpace.at + NO_SPACE_PAUSE_MS)
       return false;
+
     this.#incoming = true;
     let stage: SnapshotStage | null = null;
     let first: Uint8Array | null = null;
@@ -253,14 +272,17 @@ export class Snapshots {
             'the disk has no space for it beside the old state: see docs/operations/runbook.md#quoratediskfull',
           );
         }
+
         if (stage === null || first === null) {
           first = chunk;
           stage = await this.#openStage(meta, chunk, chunks);
         } else await stage.add(chunk);
       }
+
       if (stage === null) throw new Error('the stream was empty');
       await stage.finish();
       if (!host.now().alive) return false;
+
       this.stats.received += 1;
       if (host.install(message)) {
         stage = null;
@@ -275,6 +297,7 @@ export class Snapshots {
         chunks: stage?.next ?? 0,
         error: String(error),
       });
+
       if (error instanceof StorageError && error.code === 'storageWriteFailed')
         host.diskFailed(error);
       else if (
@@ -283,7 +306,8 @@ export class Snapshots {
         !(error instanceof StorageError) &&
         !(error instanceof AbandonedStreamError)
       ) {
-        // The connection broke. The chunks so far are verified and on disk, so it can resume.
+        // The connection broke. The chunks so far are verified and on disk, so a later stream can
+        // resume after them.
         this.#keepStage(stage, first);
         stage = null;
       }
@@ -308,6 +332,7 @@ export class Snapshots {
       chunks.resumeAt(kept.stage.next);
       return kept.stage;
     }
+
     await this.#dropStage();
     const stage = await this.#host.storage.stageSnapshot(meta);
     try {
@@ -341,7 +366,10 @@ class AbandonedStreamError extends Error {}
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
-/** Loads all but finished tasks into a new `state`. TooOldError if a newer build wrote them. */
+/**
+ * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
+ * newer build wrote the records.
+ */
 export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
   state: ClusterState,

@@ -34,7 +34,10 @@ export class StateMachine {
   /** Committed entries that are not applied yet. */
   readonly queued = new Denque<Entry>();
   readonly writer: StateWriter;
-  /** Begins again after a snapshot, whose entries this manager has not seen. */
+  /**
+   * The recorder is replaced when a snapshot is installed, because this manager has not seen the
+   * entries that the snapshot covers.
+   */
   recorder = new QueueRecorder();
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   readonly finished: RecordLookup;
@@ -82,35 +85,45 @@ export class StateMachine {
   }
 
   /**
-   * Applies the next entry. `batch` is its decoded content, or null to decode it. Returns no
-   * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
-   * entry, or FatalError.
+   * Applies the next entry. `batch` is the entry's decoded content, or null if the entry still
+   * needs decoding. An entry without commands has no outcomes and no events. Throws a TooOldError
+   * if a newer build wrote the entry, or a FatalError.
    */
   apply(entry: Entry, batch: CommandBatch | null): ApplyResult {
     if (entry.index !== this.index + 1)
       throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
+
     this.index = entry.index;
     this.term = entry.term;
     this.writer.applied(entry);
     if (entry.kind !== 'command') return NOTHING;
+
     const commands = batch ?? readBatch(entry);
     this.entriesApplied += 1;
     this.commandsApplied += commands.commands.length;
+
     const { version } = this.state;
     this.recorder.advance(this.state, commands.at);
     const applied = applyEntry(this.state, entry.index, commands, this.finished);
     this.recorder.record(applied.events);
+
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
     if (commands.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
   }
 
-  /** Returns null while a snapshot is installed, which the old state must not overwrite. */
+  /**
+   * Returns null while a snapshot is being installed, because the old state must not overwrite the
+   * snapshot.
+   */
   takeWrite(): StateWrite | null {
     return this.replacing === null ? this.writer.take(this.state, this.index, this.term) : null;
   }
 
-  /** Encodes nothing while a snapshot is installed, whose records may lack the texts of the old state. */
+  /**
+   * Encodes nothing while a snapshot is being installed. Encoding may read texts back from disk,
+   * and the snapshot's records may lack the texts of the old state.
+   */
   encodeSlice(): boolean {
     return this.replacing === null && this.writer.encodeSlice(this.state);
   }

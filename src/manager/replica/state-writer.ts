@@ -11,7 +11,9 @@ import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';
 import { type AppliedLog, LogCompaction } from './log-compaction.js';
 
-/** If more tasks have changed, they are written without waiting for flushIntervalMs. */
+/**
+ * If more than this many tasks have changed, they are written without waiting for flushIntervalMs.
+ */
 const MAX_DIRTY = 30_000;
 /**
  * The same limit while the backlog grows. It is lower, because encoding these tasks blocks the
@@ -19,23 +21,36 @@ const MAX_DIRTY = 30_000;
  * ever written as pending.
  */
 const MAX_BACKLOG = 6000;
-/** The same for payloads, which stay in memory until they are written. */
+/** The corresponding limits for payloads, which stay in memory until they are written. */
 const MAX_UNWRITTEN_BYTES = 4 << 20;
 const MAX_UNWRITTEN_RECORDS = 10_000;
 /**
- * The limit for payloads, new texts and finished tasks together on the only voter. A write is copied four times
- * on its way, and the allocator keeps the memory of the largest one in each thread.
+ * If this manager is the only voter, a write is due when payloads, new texts and finished tasks
+ * together exceed this size. A write is copied four times on its way to the disk, and in each
+ * thread the allocator keeps as much memory as the largest write needed.
  */
 const MAX_LONE_WRITE_BYTES = 1 << 20;
-/** With peers, finished tasks have a limit of their own, so that payloads keep their larger writes. */
+/**
+ * On a manager with peers, finished tasks have this separate limit, so that payloads can still be
+ * written in larger batches.
+ */
 const MAX_FINISHED_BYTES = 1.5 * (1 << 20);
-/** The limit for the dropped texts that a write has to read back. */
+/**
+ * To encode a changed pack, a write must read back the texts that were dropped from memory. A write
+ * is due when those texts exceed this size.
+ */
 const MAX_DIRTY_TEXT_BYTES = 8 << 20;
-/** The most of those that it reads at once, for the packs that have changed during its slices. */
+/**
+ * Packs can change while a write is being encoded in slices. If the dropped texts of those packs
+ * exceed this size, the packs are encoded in slices too, instead of all at once.
+ */
 const MAX_LATE_TEXT_BYTES = 1 << 20;
 const PACKS_PER_SLICE = 4;
 
-/** Whether `apply` must wait for a write, which is then due, to keep the texts in memory bounded. */
+/**
+ * Returns whether `apply` must wait for a write, in order to limit the memory that texts take.
+ * Whenever this is true, a write is already due.
+ */
 export const hasTooManyTexts = (state: ClusterState): boolean =>
   state.tasks.texts.heldBytes > getTextBudget(state) ||
   state.tasks.dirtyTextBytes > 2 * MAX_DIRTY_TEXT_BYTES;
@@ -50,13 +65,13 @@ interface Waiter {
 }
 
 /**
- * Decides when changes of the state are written to disk: at most `flushIntervalMs` after the first
- * of them. The log has them meanwhile, and a task that starts and finishes in between is written
- * only once.
+ * Decides when changes of the state are written to disk, which is at most `flushIntervalMs` after
+ * the first unwritten change. Until then the changes are safe in the log. Thanks to the delay, a
+ * task that starts and finishes between two writes is written only once.
  *
- * All managers apply the same entries at the same time. Each uses a random share of its limits, or
- * all would block to encode their changes at once, and no quorum would be left to commit new
- * entries.
+ * All managers apply the same entries at the same time, so each manager scales its limits by a
+ * random share. Otherwise all managers would block at the same moment to encode their changes, and
+ * no quorum would be left to commit new entries.
  */
 export class StateWriter {
   /** The log position of the persisted state. */
@@ -68,13 +83,16 @@ export class StateWriter {
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #flushIntervalMs: number;
-  /** The share of both limits that counts until the next write. */
+  /** The random factor that scales the interval and the size limits until the next write. */
   #share: number;
   readonly #logCompaction: LogCompaction;
   /** When the first unwritten change was applied; null if all are written. */
   #firstUnwrittenAt: number | null = null;
   #urgent = false;
-  /** How many packs that were dirty when the write became due remain to encode. Null until then. */
+  /**
+   * Of the packs that were dirty when the write became due, how many still have to be encoded. Null
+   * while no write is due.
+   */
   #packsToEncode: number | null = null;
   /** `dirtyTextBytes` when `#packsToEncode` was counted. */
   #countedTextBytes = 0;
@@ -120,18 +138,22 @@ export class StateWriter {
     const checkpoint = this.#checkpoints.shift();
     if (checkpoint !== undefined) return checkpoint;
     if (this.#firstUnwrittenAt === null || this.#needsCheckpoint) return null;
+
     const due =
       this.#urgent ||
       this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
       this.#overBudget(state);
     if (this.#packsToEncode === null && !due) return null;
-    // This cannot put the write off for ever, because `hasTooManyTexts` then holds `apply`.
+
+    // If many more texts have become dirty during the slices, count the packs again. That cannot
+    // postpone the write for ever, because `hasTooManyTexts` will eventually pause `apply`.
     const lateBytes = state.tasks.dirtyTextBytes - this.#countedTextBytes;
     if (this.#packsToEncode === null || lateBytes > MAX_LATE_TEXT_BYTES) {
       this.#countedTextBytes = state.tasks.dirtyTextBytes;
       this.#packsToEncode = state.tasks.dirtyPacks;
       this.encodeSlice(state);
     }
+
     return this.#packsToEncode > 0 ? null : this.#takeChanges(state, index, term);
   }
 
@@ -141,8 +163,8 @@ export class StateWriter {
   }
 
   /**
-   * Encodes a slice of a requested checkpoint. With the last one `needsCheckpoint` ends, which
-   * does not wait for the disk.
+   * Encodes one slice of a requested checkpoint. After the last slice, `needsCheckpoint` becomes
+   * false, so `apply` can continue before the checkpoint is on disk.
    */
   takeCheckpoint(state: ClusterState, index: LogIndex, term: Term): void {
     this.#packsToEncode = state.tasks.dirtyPacks;
@@ -159,6 +181,7 @@ export class StateWriter {
   #takeChanges(state: ClusterState, index: LogIndex, term: Term): StateWrite {
     this.#packsToEncode = null;
     const { changes, writeSeq } = this.#encode(() => takeChanges(state));
+
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
     this.#share = randomShare(this.#random);
@@ -172,6 +195,7 @@ export class StateWriter {
   /** Encodes more tasks for a write that is due. Returns whether there were any. */
   encodeSlice({ tasks }: ClusterState): boolean {
     if (this.#packsToEncode === null || this.#packsToEncode <= 0) return false;
+
     const deadline = this.#clock.nowMs() + SLICE_MS;
     do {
       this.#encode(() => tasks.encodeDirty(PACKS_PER_SLICE));
@@ -194,6 +218,7 @@ export class StateWriter {
     const { unfinished, finished } = dirtyCount(state);
     const textBytes = hasLargeBacklog(state) ? state.tasks.texts.heldBytes : 0;
     const bytes = state.payloads.unflushedBytes + state.finished.addedBytes + textBytes;
+
     return (
       textBytes > (getTextBudget(state) / 2) * this.#share ||
       state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * this.#share ||

@@ -14,22 +14,25 @@ export interface Ticks {
   readonly nowMs: MonotonicTime;
   /** How much longer than planned the time since the last delivery was. */
   readonly lateMs: number;
-  /** After a stall, the whole time since the last tick, as the stall may have begun then. Else 0. */
+  /**
+   * After a stall, this is the whole time since the last tick, because the stall may have begun
+   * right after that tick. Otherwise it is 0.
+   */
   readonly stalledMs: number;
 }
 
 export interface TickerHost {
   tick(ticks: Ticks): void;
-  /** The number of ticks that may pass before the next delivery. Asked after each. */
+  /** The number of ticks that may pass before the next delivery. Called after each delivery. */
   idleTicks(): number;
 }
 
 /**
  * Ticks by the monotonic clock, and sleeps through the ticks in which nothing is due.
  *
- * A manager must not mistake its own delay for the silence of others. So a tick in which something
- * is due is delivered only after the event loop has read what arrived before it, and a stall is one
- * tick with the length of the stall.
+ * A manager must not mistake its own delay for the silence of others. So if something is due in a
+ * tick, the tick is delivered only after the event loop has read the messages that arrived earlier.
+ * For the same reason, a stall counts as a single tick, however long it lasted.
  */
 export class Ticker {
   /** How late the deliveries were. */
@@ -77,8 +80,9 @@ export class Ticker {
   }
 
   /**
-   * Delivers the ticks that have passed in a sleep, so that Raft knows the time of the next event.
-   * Nothing is due in them, so they need not wait for the sockets.
+   * Delivers the ticks that have passed during a sleep, so that Raft's time is current when it
+   * handles the next event. Nothing is due in those ticks, so they need not wait until the sockets
+   * have been read.
    */
   catchUp(): void {
     if (this.#timer === null || this.#plannedTicks === 1) return;
@@ -98,6 +102,7 @@ export class Ticker {
     this.#timer?.cancel();
     this.#plannedTicks = ticks;
     this.delays.start(this.dueAt);
+
     const timer = this.#clock.after(Math.ceil(this.dueAt - this.#clock.nowMs()), () => {
       // The timers of Node.js can fire up to a millisecond early.
       const passed = Math.max(ticks, this.#countTicks(this.#clock.nowMs()));
@@ -114,10 +119,12 @@ export class Ticker {
     const stalledMs = this.#isStalled ? nowMs - this.#lastTickAt : 0;
     const lateMs = nowMs - this.#deliveredAt - this.#plannedTicks * this.#tickMs;
     const count = stalledMs > 0 ? 1 : Math.min(ticks, MAX_CATCH_UP_TICKS);
+
     this.delays.end();
     this.#lastTickAt = stalledMs > 0 ? nowMs : this.#lastTickAt + ticks * this.#tickMs;
     this.#deliveredAt = nowMs;
     this.#plannedTicks = 1;
+
     this.#host.tick({ count, nowMs, lateMs, stalledMs });
     if (this.#timer !== null) this.#arm(Math.max(1, this.#host.idleTicks()));
   }

@@ -4,13 +4,19 @@ import type { StateDigest } from '../peers/transport.js';
 
 /** What the digests of one revision show. */
 export interface Verdict {
-  /** The digest of a majority of the voters that hold state, and of two at least; or null. */
+  /**
+   * The digest that a majority of the voters share, or null if there is none. A majority needs at
+   * least two voters.
+   */
   readonly agreed: StateDigest | null;
   /** The kinds of records in which any two digests differ. Empty if all are equal. */
   readonly differingKinds: readonly string[];
 }
 
-/** `voters` are those that hold state. The digests of learners are compared, but decide nothing. */
+/**
+ * Compares the digests of one revision. `voters` lists the voters that hold state. The digests of
+ * learners are compared too, but do not count towards a majority.
+ */
 export function judgeDigests(
   digests: ReadonlyMap<ServerId, StateDigest>,
   voters: readonly ServerId[],

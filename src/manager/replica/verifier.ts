@@ -38,11 +38,11 @@ import type { ManagerConfig } from '../shared/config.js';
 import { computeDigest } from './digest.js';
 import { judgeDigests, type Verdict } from './verdict.js';
 
-/** The revisions whose digests are kept, for managers that reach them late. */
+/** The digests of this many revisions are kept, because some managers reach a revision late. */
 const MAX_ROUNDS = 16;
 /**
- * The most snapshots that wait to be hashed; beyond that the oldest is skipped. Also the number of
- * its own digests that a manager reports.
+ * The maximum number of snapshots that wait to be hashed. If there are more, the oldest waiting
+ * snapshot is skipped. A manager also reports this many of its own digests.
  */
 const MAX_WAITING = 4;
 
@@ -74,7 +74,10 @@ type ManagerResult = Verification['managers'][number];
 export class Verifier {
   /** Set for good once this manager's state differed from a majority's. */
   divergence: Divergence | null;
-  /** When another manager last had the same digest; 0 if none has since the start. */
+  /**
+   * When another manager last had the same digest as this manager, or 0 if that has not happened
+   * since the start.
+   */
   confirmedAt: WallTime = 0;
   /** How long the last digest took, with its pauses. */
   durationMs = 0;
@@ -83,12 +86,12 @@ export class Verifier {
   readonly #rounds = new Map<number, Map<ServerId, StateDigest>>();
   /** This manager's newest digests. */
   #own: readonly StateDigest[] = [];
-  /** The first one is being hashed. */
+  /** The snapshots to hash. The first snapshot in the list is being hashed now. */
   readonly #scans: Scan[] = [];
   readonly #abort = new AbortController();
   #running: Promise<void> = Promise.resolve();
   #begunAt: MonotonicTime;
-  /** The newest revision with two digests, and whether any of them differ. */
+  /** The newest revision that has at least two digests, and whether any of its digests differ. */
   #compared = { revision: 0, differs: false };
 
   constructor(host: VerifierHost, divergence: Divergence | null) {
@@ -123,13 +126,19 @@ export class Verifier {
     return this.#managers.length > 1;
   }
 
-  /** Called when a `verify` entry is applied. Followers keep the time too, for a failover. */
+  /**
+   * Called when a `verify` entry is applied. Followers record the time too, so that the interval
+   * continues after a failover.
+   */
   begin(revision: number): void {
     this.#begunAt = this.#host.clock.nowMs();
     this.#getRound(revision);
   }
 
-  /** Must be called when the stored state is at that entry, before the next write begins. */
+  /**
+   * Hashes the stored state in the background. This must be called while the stored state is
+   * exactly at `revision`, before the next write begins.
+   */
   hashStoredState(revision: number): void {
     const snapshot = this.#host.storage.openSnapshot();
     snapshot.catch(() => undefined);
@@ -154,6 +163,7 @@ export class Verifier {
   /** What this manager knows of the verification at a revision, or null if nothing. */
   describe(revision: number): Verification | null {
     if (!this.#rounds.has(revision)) return null;
+
     const { digests, agreed, differingKinds } = this.#judge(revision);
     const getStatus = ({ id }: ManagerEntry): ManagerResult['status'] => {
       const digest = digests.get(id);
@@ -167,6 +177,7 @@ export class Verifier {
       if (differingKinds.length > 0) return 'disputed';
       return digests.size > 1 ? 'agrees' : 'unconfirmed';
     };
+
     const managers = this.#managers.map((entry) => ({
       name: entry.name,
       serverId: entry.id,
@@ -221,6 +232,7 @@ export class Verifier {
       await closeScan(scan);
       this.#scans.shift();
       if (digest === null || this.#abort.signal.aborted) continue;
+
       this.#own = [...this.#own, digest].slice(-MAX_WAITING);
       this.receive(config.serverId, [digest]);
       broadcast();
@@ -232,6 +244,7 @@ export class Verifier {
     const { clock, logger, diskFailed } = this.#host;
     const { signal } = this.#abort;
     const startedAt = clock.nowMs();
+
     try {
       signal.throwIfAborted();
       const digest = await computeDigest(await snapshot, clock, signal);
@@ -246,7 +259,7 @@ export class Verifier {
     }
   }
 
-  /** Only current members count. */
+  /** Compares the digests of a revision, ignoring managers that are no longer members. */
   #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
     const { members, configuration } = this.#host;
     const digests = new Map(
@@ -259,6 +272,7 @@ export class Verifier {
     const { config, clock, logger, members, diverged } = this.#host;
     const { digests, agreed, differingKinds } = this.#judge(revision);
     if (this.divergence !== null || digests.size < 2) return;
+
     const own = digests.get(config.serverId);
     if (differingKinds.length > 0)
       logger.log('error', 'the states of the managers differ', {
@@ -268,8 +282,10 @@ export class Verifier {
           Array.from(digests, ([server, { hash }]) => [members.getName(server), hash]),
         ),
       });
+
     if (revision >= this.#compared.revision)
       this.#compared = { revision, differs: differingKinds.length > 0 };
+
     if (own === undefined) return;
     if (agreed !== null && agreed.hash !== own.hash) {
       this.divergence = { revision, kinds: differingKinds };

@@ -28,8 +28,9 @@ export class TaskWaiters {
   }
 
   /**
-   * Like `wait`, until all tasks are woken, but for at most `lingerMs` after the first. An abort is
-   * noticed only after `lingerMs`. PERF: a call creates its signal on demand, which is slow.
+   * Like `wait`, but resolves when all tasks have been woken, or at the latest `lingerMs` after the
+   * first task was woken. PERF: a call creates its signal on demand, which is slow. So the signal
+   * is not read, and an abort is not noticed, during the first `lingerMs`.
    */
   waitForAll(
     taskIds: readonly TaskId[],
@@ -42,6 +43,7 @@ export class TaskWaiters {
       let timer: Timer | null = null;
       let linger: Timer | null = null;
       let signal: AbortSignal | null = null;
+
       const remove = (taskId: TaskId): void => {
         const set = this.#waiters.get(taskId);
         if (set?.delete(onWake) === true) this.#count -= 1;
@@ -60,9 +62,11 @@ export class TaskWaiters {
         if (left.size === 0) done();
         else linger ??= this.#clock.after(lingerMs, done);
       };
+
       for (const taskId of left)
         this.#waiters.set(taskId, (this.#waiters.get(taskId) ?? new Set()).add(onWake));
       this.#count += left.size;
+
       const watchCall = (): void => {
         timer = this.#clock.after(ms - lingerMs, done);
         signal = call.signal;

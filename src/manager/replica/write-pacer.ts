@@ -13,7 +13,10 @@ import type { StateMachine } from './state-machine.js';
 
 const BURST_MS = 500;
 const MAX_WAIT_MS = 4000;
-/** A follower may be this much faster than a leader with the same disk, so that it catches up. */
+/**
+ * A follower may apply entries this many times as fast as a leader with the same disk may write
+ * them, so that the follower can catch up.
+ */
 const CATCH_UP_FACTOR = 1.5;
 
 /** Rejects or delays writes that the managers' disks have too little free space for. */
@@ -48,6 +51,7 @@ export class WriteAdmission {
       const error = grows ? this.#checkDisks(expansion) : null;
       return error === null ? propose() : Promise.reject(error);
     };
+
     const paced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
     const { writeRate } = this.#monitor;
     return (
@@ -56,7 +60,10 @@ export class WriteAdmission {
     );
   }
 
-  /** Nothing stops an accepted array from expanding, so all of it must fit. */
+  /**
+   * Once an array has been accepted, nothing stops it from expanding. So the disks must have space
+   * for all of its elements.
+   */
   #checkDisks(expansionBytes: number): QuorateError | null {
     if (this.disksNearlyFull) return nearlyFullError();
     if (expansionBytes === 0) return null;
@@ -99,7 +106,10 @@ class WritePacer {
     this.#clock = clock;
   }
 
-  /** Null to write now, else a promise to wait for. Rejects with `overloaded` if too far behind. */
+  /**
+   * Returns null if the write may go ahead now, or else a promise to wait for. The promise rejects
+   * with `overloaded` if the wait would be too long.
+   */
   admit(bytes: number, bytesPerSecond: number): Promise<void> | null {
     const nowMs = this.#clock.nowMs();
     const waitMs = this.#freeAt - nowMs - BURST_MS;
@@ -111,8 +121,10 @@ class WritePacer {
           1000,
         ),
       );
+
     this.#freeAt = Math.max(this.#freeAt, nowMs) + (1000 * bytes) / bytesPerSecond;
     if (waitMs <= 0 && this.#last === null) return null;
+
     const admitted = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(
       () => {
         if (this.#last === admitted) this.#last = null;
@@ -132,7 +144,9 @@ export class ApplyPacer {
   #bytes = 0;
   #updatedAt: MonotonicTime = 0;
 
-  /** Counts bytes that left the backlog. Negative for those that joined it. */
+  /**
+   * Counts bytes that have left the backlog. Pass a negative number for bytes that have joined it.
+   */
   add(bytes: number): void {
     this.#bytes = Math.max(0, this.#bytes + bytes);
   }

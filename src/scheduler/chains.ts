@@ -55,19 +55,25 @@ export class Chains {
   readonly #state: ClusterState;
   /** The link that was placed last is at the end. */
   #links: Link[] = [];
-  /** When the latest link was placed that is known to have overtaken a task. */
+  /** The time of the latest placement of a link that is known to have overtaken a task. */
   #overtakenAt: ClusterTime = Number.NEGATIVE_INFINITY;
   #watchedUntil: ClusterTime = Number.NEGATIVE_INFINITY;
-  /** When each node last could have prefetched. */
+  /** When each node was last a candidate for prefetching. */
   readonly #candidateAt = new WeakMap<NodeEntry, ClusterTime>();
-  /** Where and when a link with new requirements was last placed on such a node. */
+  /**
+   * Where and when a link with new requirements was last placed on a node that was a candidate for
+   * prefetching.
+   */
   #latestStage: { readonly nodeId: NodeId; readonly at: ClusterTime } | null = null;
 
   constructor(state: ClusterState) {
     this.#state = state;
   }
 
-  /** Called whenever a node could prefetch. PERF: in other clusters, a placement costs nothing here. */
+  /**
+   * Called whenever some nodes could prefetch. PERF: links are recorded only for a while after this
+   * call, so in a cluster that never prefetches, `onPlaced` returns immediately.
+   */
   watch(candidates: Iterable<{ readonly node: NodeEntry }>, nowMs: ClusterTime): void {
     for (const { node } of candidates) this.#candidateAt.set(node, nowMs);
     this.#watchedUntil = nowMs + LINK_TTL_MS;
@@ -81,6 +87,7 @@ export class Chains {
     if (nowMs > this.#watchedUntil || !isJob(task.options)) return;
     const dueAt = this.#getDueAt(next, nowMs);
     if (dueAt < nowMs - MAX_LINK_WAIT_MS || !this.#mayContinue(next, nowMs)) return;
+
     const { group } = task.own;
     const { priority } = task.options;
     const index = this.#links.findLastIndex(
@@ -89,6 +96,7 @@ export class Chains {
         link.priority === priority &&
         sameRequirements(link.requirements, requirements),
     );
+
     const spreads = index < 0 && this.#recordStage(requirements, node, nowMs);
     const known = index < 0 ? undefined : this.#links.splice(index, 1)[0];
     const link = known ?? {
@@ -100,6 +108,7 @@ export class Chains {
       placedAt: nowMs,
       spreadsUntil: spreads ? nowMs + PAUSE_MS : 0,
     };
+
     link.dueAt = dueAt;
     link.placedAt = nowMs;
     if (this.#links.push(link) > MAX_LINKS) this.#links.shift();
@@ -110,12 +119,16 @@ export class Chains {
     const sinceMs = nowMs - MAX_LINK_WAIT_MS;
     if ((this.#candidateAt.get(node) ?? Number.NEGATIVE_INFINITY) < sinceMs) return false;
     if (this.#links.some((link) => sameRequirements(link.requirements, requirements))) return false;
+
     const before = this.#latestStage;
     this.#latestStage = { nodeId: node.id, at: nowMs };
     return before !== null && before.nodeId !== node.id && before.at >= sinceMs;
   }
 
-  /** Tells for a node whether it may get the successor of a link, which would go before this waiting task. */
+  /**
+   * Returns a test of whether a node should be kept free for a chain. The test is true if the node
+   * may get the successor of a link, and that successor would go before the waiting task `next`.
+   */
   findAwaited(next: NextTask, nowMs: ClusterTime): (node: NodeEntry) => boolean {
     if (this.#links.length === 0) return () => false;
     const dueAt = this.#getDueAt(next, nowMs);
@@ -130,10 +143,12 @@ export class Chains {
     const queue = schedulingQueueOf(requirements);
     const isSameQueue = link.queue === queue;
     if (isSameQueue && link.group === task.own.group) return dueAt < link.dueAt;
+
     // Queues and groups take turns, so the next link goes first unless it has a backlog of its own.
     const own = this.#countTasks(link.queue, isSameQueue ? link.group : null);
     if (own.due >= MAX_PREFETCHED_TASKS) return false;
     if (dueAt < link.dueAt - MAX_PREFETCH_WAIT_MS) return true;
+
     // A short backlog can be prefetched as fast as it arrives, so its tasks are never old.
     const other = this.#countTasks(queue, isSameQueue ? task.own.group : null);
     return other.due + other.active > 2 * Math.max(1, own.due + own.active);
@@ -146,6 +161,7 @@ export class Chains {
     // Tasks without a group have no counters of their own, so those of the queue stand in.
     if (group === null || (group === '' && queue.groups.size === 0))
       return { due: queue.due.size, active: queue.active };
+
     const entry = queue.groups.get(group);
     let due = 0;
     for (const lane of entry?.lanes.values() ?? []) due += lane.due.items.length;

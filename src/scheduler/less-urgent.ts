@@ -20,7 +20,10 @@ export class LessUrgentWork {
   /** The lowest priority among the due tasks of each class. Tasks in groups are only sampled. */
   readonly #lowest = new Map<Requirements, number>();
   readonly #classes: ReadonlySet<Requirements>;
-  /** The latest answer for each class. Its later tasks mostly have the same priority. */
+  /**
+   * The latest result of `blocks` for each class. The following tasks of a class usually have the
+   * same priority, and so get the same result.
+   */
   readonly #answers = new Map<Requirements, { priority: number; isBlocked: boolean }>();
 
   /** `classes` and `arrivals` have the due tasks that could start at any moment. */
@@ -31,6 +34,7 @@ export class LessUrgentWork {
   ) {
     this.#context = context;
     this.#classes = new Set(classes);
+
     for (const { requirements, tasks } of arrivals)
       for (const { options } of tasks) this.#add(requirements, options.priority);
     for (const each of classes) {
@@ -47,6 +51,7 @@ export class LessUrgentWork {
     const { priority } = task.options;
     const known = this.#answers.get(requirements);
     if (known?.priority === priority) return known.isBlocked;
+
     const isBlocked = [...this.#lowest].some(
       ([other, lowest]) => lowest < priority && this.#compete(requirements, other),
     );

@@ -72,7 +72,7 @@ export interface Placement {
   readonly nodeId: NodeId;
 }
 
-/** What outlives a pass. */
+/** The parts of the scheduler that a pass uses, and that live longer than one pass. */
 export interface PassContext {
   readonly state: ClusterState;
   readonly inFlight: InFlight;
@@ -96,14 +96,19 @@ export interface PassContext {
   isFeasible(schedulingClass: SchedulingClass): boolean;
 }
 
-/** Only the first blocked classes of a pass try to reserve a node. */
+/** In each pass, only this many blocked classes try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;
 
 /** A pass skips a class once this many of its tasks exclude all free nodes, to bound its work. */
 const MAX_SKIPPED_TASKS = 512;
-/** After that many such tasks, later last attempts are passed over without a search for a node. */
+/**
+ * Once a pass has skipped this many tasks of a class, it skips further tasks that are on their last
+ * attempt without searching for a node.
+ */
 const MAX_SEARCHED_LAST_ATTEMPTS = 256;
-/** A pass does that this often at most, to reach the tasks behind them. */
+/**
+ * To reach the tasks behind them, a pass skips at most this many last attempts without a search.
+ */
 const MAX_PASSED_LAST_ATTEMPTS = 10_000;
 
 export class Pass {
@@ -141,10 +146,14 @@ export class Pass {
     this.#feed = new ClassFeed(order, context.nodes, context.reservations, context.budget);
   }
 
-  /** Returns false if it stopped before it had looked at every task that could start. */
+  /**
+   * Runs the pass. Returns false if the pass stopped before it had looked at every task that could
+   * start.
+   */
   run(maxPairs: number, arrivals: WaitingTask[]): boolean {
     const { state, classes } = this.#context;
     const order = this.#order;
+
     order.addFreed();
     order.addArrivals(arrivals);
     const { waiting } = this.#context.firstWriters;
@@ -152,12 +161,14 @@ export class Pass {
       this.#writers = new Set(waiting.keys());
       for (const each of this.#writers) if (each.placeable > 0) order.add(each);
     }
+
     for (const [queue, buckets] of classes.awake) {
       if (order.isOpen(queue)) this.#include(queue, buckets);
       // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
       else if (findQueueBlocker(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
         classes.hold(queue);
     }
+
     const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
     for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
@@ -165,6 +176,7 @@ export class Pass {
       else if (!this.#keepStart(next)) this.#decide(next);
       this.#feed.fill(schedulingQueueOf(next.requirements));
     }
+
     const isComplete = next === null && mayContinue();
     if (isComplete)
       for (const each of this.#waiting)
@@ -173,13 +185,17 @@ export class Pass {
     return isComplete && !this.#feed.hasLeftOut;
   }
 
-  /** Returns whether any of the buckets is new to this pass. */
+  /**
+   * Adds buckets of a queue to this pass. Returns whether any of the buckets is new to the pass.
+   */
   #include(queue: string, buckets: Iterable<Bucket>): boolean {
     if (!this.#order.isOpen(queue)) return false;
+
     const { state, reservations } = this.#context;
     let isNew = false;
     for (const bucket of buckets) isNew = this.#feed.include(bucket) || isNew;
     if (!isNew) return false;
+
     // Add the holders' classes directly: the feed does not know that they may use their reserved
     // nodes.
     for (const { classKey } of reservations.all) {
@@ -197,18 +213,24 @@ export class Pass {
     return isNew;
   }
 
-  /** Sets one start aside for a reservation ahead of this task. Returns whether it did. */
+  /**
+   * If the holder of a reservation is ahead of this task, sets aside one of the starts that the
+   * queue's limits allow for that holder. Returns whether a start was set aside, in which case
+   * another task may be next.
+   */
   #keepStart({ task, requirements, schedulingClass }: NextTask): boolean {
     const { reservations } = this.#context;
     if (reservations.all.length === 0 && this.#urgent === null) return false;
     const queue = schedulingQueueOf(task);
     if (!this.#order.isLimited(queue) || this.#urgent?.has(task.id)) return false;
+
     for (const each of this.#urgent?.values() ?? []) {
       if (this.#kept.has(each) || schedulingQueueOf(each.holder) !== queue) continue;
       this.#kept.add(each);
       this.#order.keepStart(each.holder);
       return true;
     }
+
     const writer = schedulingClass && this.#context.firstWriters.waiting.get(schedulingClass);
     if (reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined)
       return false;
@@ -222,11 +244,16 @@ export class Pass {
     return false;
   }
 
-  /** Whether it is a last attempt behind many that keep theirs, and no deadline makes it urgent. */
+  /**
+   * Whether the task can be skipped without a search for a node. That is the case if the task is on
+   * its last attempt, many tasks of its class have already been skipped because they wait for a
+   * better node, and no deadline makes the task urgent.
+   */
   #waitsLikeEarlierTasks({ task, requirements }: NextTask): boolean {
     if (this.#skipped.size === 0 || !hasAttempts(task)) return false;
     const skipped = this.#skipped.get(requirements) ?? 0;
     if (skipped < MAX_SEARCHED_LAST_ATTEMPTS || !isOnLastAttempt(task)) return false;
+
     const { state } = this.#context;
     if (Number.isFinite(getDeadline(state, task))) {
       const node = state.nodes.get(task.status.attempts.at(-1)?.nodeId as NodeId);
@@ -241,7 +268,10 @@ export class Pass {
     return true;
   }
 
-  /** Returns whether the task keeps its last attempt from the node, and notes when that ends. */
+  /**
+   * Returns whether the task stays off this node in order to save its last attempt for a better
+   * node. If so, this also records when that exclusion ends.
+   */
   #watchHold(task: Task, node: NodeEntry): boolean {
     const context = this.#context;
     const until = getLastAttemptHold(context.state, task, node);
@@ -259,6 +289,7 @@ export class Pass {
       this.#giveTurn(task, schedulingClass)
     )
       return;
+
     const ofClass = this.#queryOf(requirements, schedulingClass);
     let query = ofClass;
     let found: IndexedNode | null = null;
@@ -268,6 +299,7 @@ export class Pass {
       !hasBetterNode(state, task, node) &&
       accepts(node) &&
       !(hasAttempts(task) && avoidsNode(task, node));
+
     if (hasAttempts(task)) {
       const parked = parkedTasks.get(task) ?? 0;
       const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
@@ -279,25 +311,33 @@ export class Pass {
         this.#findOutlierToTry(task, query) ?? this.#findNode(task, { ...query, accepts: prefers });
     }
     found ??= this.#findNode(task, query);
+
     if (found !== null) {
       this.#place(next, found);
       return;
     }
+
     if (query !== ofClass && schedulingClass !== null) this.#context.excluding.add(schedulingClass);
     if (this.#urgent?.has(task.id)) {
-      // It has its reservation, and the next task of its class may need one too.
+      // This task already has a reservation. Skip only the task, because the next task of its class
+      // may need a reservation too.
       this.#order.skipTask();
       return;
     }
+
     if (!this.#waiting.has(requirements) && !this.#reserve(task, query)) return;
     this.#waiting.add(requirements);
+
     if (query !== ofClass && nodes.findBest(ofClass) !== null) {
-      // The first attempts behind this one would exclude the same nodes, but may backfill.
+      // The class fits somewhere, but this task excludes those nodes. If this is a first attempt,
+      // the first attempts behind it would exclude the same nodes, but they may be able to backfill
+      // a reserved node.
       if (!hasAttempts(task)) {
         if (reservations.mayAdmit(query, task.options.priority)) this.#skipToBackfill();
         else this.#order.skipClass();
         return;
       }
+
       if (!parkedTasks.has(task)) this.#feed.parked++;
       parkedTasks.set(task, nodes.clock);
       const skipped = (this.#skipped.get(requirements) ?? 0) + 1;
@@ -306,6 +346,7 @@ export class Pass {
       else this.#order.skipClass();
       return;
     }
+
     for (const branch of (schedulingClass && classes.get(schedulingClass))?.branches ?? [])
       if (branch !== null) this.#feed.block(branch);
     const own = reservations.findOwn(task, requirements);
@@ -320,8 +361,8 @@ export class Pass {
   }
 
   /**
-   * Keeps the room that a job would get now if its volumes existed. Returns false if there is none,
-   * so that its class must be parked.
+   * Gives a first writer its turn, by reserving the room that the job would get now if its volumes
+   * existed. Returns false if there is no such room, and the job's class must be parked.
    */
   #giveTurn(task: TaskSpec, writer: SchedulingClass): boolean {
     const { nodes, reservations, firstWriters } = this.#context;
@@ -331,27 +372,35 @@ export class Pass {
       const query = { scope: nodes.scopeOf(requirements), requirements, since: 0, accepts };
       const found = this.#findNode(task, query);
       if (found === null) return !this.#reserve(task, query, accepts);
+
       const fits = (node: NodeEntry): boolean => {
         const indexed = nodes.get(node);
         return indexed === found || (indexed?.isReserved === false && nodes.fits(indexed, query));
       };
       const node = firstWriters.choose(writer, task, [...allowed].filter(fits));
+
       const indexed = nodes.get(node) as IndexedNode;
       nodes.allocate(indexed, requirements);
       reservations.nodeChanged(indexed);
+
       const own = reservations.findOwn(task, requirements);
       if (own !== undefined) {
         reservations.release(own);
         this.#isOutdated = true;
       }
     }
+
     this.#writers?.delete(writer);
-    // It counts towards the limits and the share of its queue until it starts.
+    // The job counts towards the limits and the fair share of its queue, although it has not
+    // started yet.
     this.#order.take();
     return true;
   }
 
-  /** Skips a task, because a later one of its class may have a short enough timeout. */
+  /**
+   * Skips only this task, because a later task of its class may have a timeout that is short enough
+   * to backfill a reserved node.
+   */
   #skipToBackfill(): void {
     this.#context.reservations.backfillSkips++;
     this.#order.skipTask();
@@ -385,21 +434,25 @@ export class Pass {
     const { task, requirements, schedulingClass } = next;
     const { nodes, reservations, chains } = this.#context;
     const { node } = indexed;
+
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
     chains.onPlaced(next, node, this.#order.nowMs);
     this.#order.take();
     if (hasBetterNode(this.#context.state, task, node))
       this.#onOutliers.set(node, [...(this.#onOutliers.get(node) ?? []), task]);
+
     nodes.allocate(indexed, requirements);
     if (schedulingClass === null)
       nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);
     reservations.planned.push({ node, requirements });
     if (indexed.isReserved) reservations.nodeChanged(indexed);
+
     const firm = this.#urgent?.get(task.id);
     if (firm !== undefined) {
       reservations.firm.release(firm);
       this.#isOutdated = true;
     }
+
     const own = reservations.findOwn(task, requirements);
     if (own === undefined) return;
     reservations.release(own);
@@ -418,9 +471,11 @@ export class Pass {
       this.#reserving++ >= MAX_RESERVING_CLASSES
     )
       return true;
+
     const indexed = reservations.choose(query, spec.options.priority, [...this.#waiting]);
     if (indexed === null) return true;
-    // A sleeping class may be ahead of this one.
+
+    // A sleeping class that could use this node may be ahead of this task's class.
     if (this.#includeAllFor(indexed)) return false;
     if (reservations.reserve(spec, requirements, indexed, accepts)) this.#isOutdated = true;
     return true;

@@ -14,15 +14,17 @@
  *   one of the nodes can prefetch it     it is assigned there
  *   none can                             every node that could run it gets no more tasks
  *
- * - The second rule prevents starvation. No task is prefetched past one that goes before it and could
- *   use the same slot. So that node's prefetched tasks run out, and an ordinary pass gives the slot
- *   to whichever task is next. A backlog that only a limit holds back closes its nodes too.
- *   So does one that waits for a device, for memory or for a handler's own concurrency.
+ * - The second rule prevents starvation. A task is never prefetched ahead of an earlier task that
+ *   could use the same slot. Instead, the node's prefetched tasks run out, and an ordinary pass
+ *   gives the slot to whichever task is next. A node also gets no more tasks if it could run a
+ *   backlog that is waiting for a limit, a device, memory, or a handler's own concurrency.
  * - No task is prefetched while a less urgent task is due that could use one of the same nodes
  *   (less-urgent.ts).
- * - No task is prefetched into the way of a chain of tasks that has just overtaken it (chains.ts).
- * - A node gets nothing while it has a job that a crash would fail for good. A prefetched task starts
- *   before the result of the task before it is stored, and could take that result with it.
+ * - If a chain of tasks has just overtaken a task, that task is not prefetched on the nodes that
+ *   the chain may need next (chains.ts).
+ * - A node gets nothing while it has a job that would fail permanently if the worker crashed. A
+ *   prefetched task starts before the previous task's result is stored, so if the prefetched task
+ *   crashed the worker, that result would be lost.
  * - A node whose handler has become slow reports no success, and so gets nothing more.
  * - Run times are in the leader's memory only. `assign` checks everything else again.
  *
@@ -58,7 +60,10 @@ import type { PassContext } from './pass.js';
 import type { Offers } from './room/offers.js';
 import { listReservedCapacity } from './room/reserved-capacity.js';
 
-/** A node gets as many tasks as it should start in this time, so that few are handed back. */
+/**
+ * A node gets only as many tasks as it is expected to start within this time, so that few tasks are
+ * handed back.
+ */
 const TARGET_WAIT_MS = MAX_PREFETCH_WAIT_MS / 2;
 /** A run time says nothing about a handler after this long. */
 const RUN_TIME_TTL_MS = 1000;
@@ -72,7 +77,7 @@ const MAX_NODES = 256;
 /** A node during one plan. */
 interface Candidate {
   readonly node: NodeEntry;
-  /** Includes the batches in flight and this plan. */
+  /** The node's load, including the batches in flight and this plan. */
   readonly load: NodeLoad;
   /** An estimate of how many of its slots run quick tasks. Long tasks may occupy the others. */
   readonly quickSlots: number;
@@ -116,21 +121,26 @@ export class Prefetcher {
     // First writers and unbound replicas wait for a free slot too, but have no place in the order.
     if (active.size > MAX_CLASSES || firstWriters.waiting.size > 0 || this.#offers.hasReplicas)
       return [];
+
     const candidates = new Set(this.#findCandidates(commands, placed, nowMs));
     if (candidates.size === 0) return [];
+
     chains.watch(candidates, nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
     const lessUrgent = this.#readWaiting(order, candidates, nowMs);
+
     const pairs: AssignedPair[] = [];
     while (candidates.size > 0 && pairs.length < maxPairs) {
       const next = order.peek();
       if (next === null) break;
+
       const mayPrefetch = isPrefetchable(state, next.task, nowMs) && !lessUrgent.blocks(next);
       const chosen = this.#choose(candidates, next, mayPrefetch, nowMs);
       if (chosen === null) {
         order.skipClass();
         continue;
       }
+
       const { node, load } = chosen;
       addUsage(load, next.requirements, 1);
       pairs.push({ taskId: next.task.id, nodeId: node.id, prefetched: true });
@@ -143,16 +153,21 @@ export class Prefetcher {
     return pairs;
   }
 
-  /** Adds the waiting tasks to the order, and removes the candidates that those tasks need free. */
+  /**
+   * Adds the waiting tasks to the order, and removes the candidates that must stay free of
+   * prefetched tasks for their sake.
+   */
   #readWaiting(order: TaskOrder, candidates: Set<Candidate>, nowMs: ClusterTime): LessUrgentWork {
     const { state, inFlight } = this.#context;
     const arrivals = inFlight.arrivals();
     order.addFreed();
     order.addArrivals(arrivals);
+
     const arriving = groupByRequirements(arrivals).filter(
       ({ requirements }) => !isPaused(state.paused, schedulingQueueOf(requirements)),
     );
     for (const { requirements } of arriving) dropAwaited(candidates, requirements, false);
+
     const startable: SchedulingClass[] = [];
     for (const each of state.queues.active) {
       const { name } = each.queueEntry;
@@ -163,13 +178,14 @@ export class Prefetcher {
       if (waitsForLimit || (order.isOpen(name) && each.placeable > each.heldByGroup))
         startable.push(each);
     }
+
     return new LessUrgentWork(this.#context, startable, arriving);
   }
 
   /**
-   * By queue: how many of its tasks will wait on nodes once the batches in flight are applied. They
-   * use no slot, so they must not cost their queue its share of other nodes. PERF: O(16 x nodes that
-   * have prefetched tasks).
+   * Counts, for each queue, the prefetched tasks that will be waiting on nodes once the batches in
+   * flight are applied. Those tasks use no slot, so they must not reduce their queue's share of
+   * other nodes. PERF: O(16 x nodes that have prefetched tasks).
    */
   countWaiting(): ReadonlyMap<string, number> {
     const counts = new Map<string, number>();
@@ -183,8 +199,9 @@ export class Prefetcher {
   }
 
   /**
-   * Whether a limit or an order holds tasks of the class back, and may release one at any moment. Each
-   * of them would wait for prefetched tasks, and along their backlog those waits would add up.
+   * Whether a limit or an ordered group holds tasks of the class back, and may release a task at
+   * any moment. Each released task would have to wait for the prefetched tasks, and over a whole
+   * backlog those waits would add up.
    */
   #waitsForLimit(
     { queueEntry, heldByGroup }: SchedulingClass,
@@ -200,8 +217,9 @@ export class Prefetcher {
   }
 
   /**
-   * Returns the first candidate with room for the task, and moves it to the end so that nodes take
-   * turns. Removes the candidates before it that could run the task. Without a result, that is all of them.
+   * Returns the first candidate that can prefetch the task, and moves that candidate to the end so
+   * that nodes take turns. A candidate that is passed over is removed if it could run the task, so
+   * that no later task is prefetched there first. Returns null if all candidates were passed over.
    */
   #choose(
     candidates: Set<Candidate>,
@@ -236,6 +254,7 @@ export class Prefetcher {
       if (count > 0) successes.set(node, Math.min(count, node.capacity.slots));
     }
     if (successes.size === 0) return [];
+
     // A freed slot that has just gone to other work will not take a prefetched task soon.
     for (const { taskId, nodeId } of placed) {
       const node = state.nodes.get(nodeId) as NodeEntry;
@@ -245,12 +264,14 @@ export class Prefetcher {
     }
     for (const { node, task } of inFlight.listAssigned())
       if (!survivesLoss(task)) successes.delete(node);
+
     const candidates: Candidate[] = [];
     for (const [node, quickSlots] of successes) {
       if (quickSlots <= 0 || nodes.get(node)?.isClosed !== false) continue;
       const load = copyLoad(node);
       const change = inFlight.usedBy(node);
       if (change !== null) addLoad(load, change);
+
       if (
         load.used.slots >= node.capacity.slots &&
         acceptsPrefetched(state, node) &&
@@ -280,8 +301,9 @@ export class Prefetcher {
 }
 
 /**
- * Removes the nodes on which these tasks wait for more than a slot: for a limit, or for something
- * that a running task holds there. When that wait ends, prefetched tasks would be in their way.
+ * Removes the candidates on which such a task waits for more than a free slot: either for a limit,
+ * or for a resource that a running task holds there. When that wait ends, prefetched tasks would be
+ * in the task's way.
  */
 function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLimit: boolean): void {
   for (const each of candidates)

@@ -27,7 +27,10 @@ export interface SchedulerOptions {
   readonly inFlight?: InFlight | undefined;
   /** Nodes whose worker is not connected get no tasks. Call `reopen` when one connects. */
   readonly isConnected?: ((node: NodeId) => boolean) | undefined;
-  /** How many new nodes and classes a pass reads, and how many parkings it makes. */
+  /**
+   * Limits the work of one pass: how many new nodes and classes it reads, and how many classes and
+   * tasks it parks.
+   */
   readonly budget?: number;
 }
 
@@ -36,8 +39,9 @@ const MAX_QUARANTINED_PAIRS = 256;
 const QUARANTINE_SAMPLE_SIZE = 16;
 
 /**
- * Chooses nodes for pending tasks (docs/guides/scheduling.md). It keeps indexes between passes, so that a
- * pass costs what has changed. They are derived from the state, which it never changes.
+ * Chooses nodes for pending tasks (docs/guides/scheduling.md). The scheduler keeps indexes between
+ * passes, so that the cost of a pass depends only on what has changed. The indexes are derived from
+ * the state, and the scheduler never changes the state.
  */
 export class Scheduler implements PlacementObserver, PassContext {
   readonly state: ClusterState;
@@ -64,16 +68,20 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly #reopened = new Set<NodeEntry>();
   /** Nodes with held room that can become free without an event. */
   readonly #expiring = new Set<NodeEntry>();
-  /** Those that a quarantine closes to jobs. */
+  /** The nodes that a quarantine has closed to jobs. */
   readonly #quarantined = new Set<NodeEntry>();
 
-  /** Without `attach`, it is good for one pass only. */
+  /**
+   * Unless `attach` is called, the scheduler does not notice changes, and is valid for only one
+   * pass.
+   */
   constructor(state: ClusterState, options: SchedulerOptions = {}) {
     const { inFlight = new InFlight(), isConnected = () => true } = options;
     this.state = state;
     this.inFlight = inFlight;
     this.isConnected = isConnected;
     this.budget = options.budget ?? DEFAULT_BUDGET;
+
     this.nodes = new NodeIndex(state, isConnected, this.#quarantined);
     const firm = new FirmReservations((node) => this.nodeChanged(node));
     this.#offers = new Offers(state, firm);
@@ -87,6 +95,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       isConnected,
       (indexed) => this.classes.nodeOpened(indexed, -1),
     );
+
     this.#changedClasses = new Set(state.queues.active);
     this.#changedNodes = new Set(state.nodes.values());
     this.preemptions = new Preemptions(this);
@@ -127,9 +136,12 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.classes.unhold(name);
   }
 
-  /** Whether any node could run a task of the class once it is empty, as of the last pass. */
+  /**
+   * Whether any node could run a task of the class if that node were empty, as of the last pass.
+   */
   isFeasible(schedulingClass: SchedulingClass): boolean {
     if (this.firstWriters.waiting.has(schedulingClass)) return true;
+
     const { nodes } = this;
     const known = this.classes.get(schedulingClass);
     if (known === undefined)
@@ -140,10 +152,14 @@ export class Scheduler implements PlacementObserver, PassContext {
     return known.isFeasible;
   }
 
-  /** The holder of a reservation that takes the last start which the limits would allow the task, if any. */
+  /**
+   * The limits of a queue may allow a start, and yet the task waits because that start is set aside
+   * for the holder of a reservation. Returns that holder, if there is one.
+   */
   findKeeper(spec: TaskSpec, nowMs: ClusterTime): TaskSpec | undefined {
     const order = new TaskOrder(this.state, this.inFlight, nowMs);
     if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return undefined;
+
     const urgent = this.reservations.firm.list('preemption').map(({ holder }) => holder);
     if (urgent.some(({ id }) => id === spec.id)) return undefined;
     for (const each of [...urgent, ...this.reservations.findAhead(spec).map((each) => each.spec)]) {
@@ -161,34 +177,40 @@ export class Scheduler implements PlacementObserver, PassContext {
 
   /**
    * Chooses nodes for up to `maxPairs` tasks. `nowMs` is the cluster time, which may be later than
-   * that of the state. The result must be applied or in flight before the next pass, or that will
-   * plan the same tasks again.
+   * the time of the state. The result must be applied or in flight before the next pass, or the
+   * next pass will plan the same tasks again.
    */
   plan(maxPairs: number, nowMs = this.state.nowMs): Placement[] {
     const { state, classes, reservations } = this;
     const opened: Opening[] = [];
     this.hasMore = true;
+
     if (!reservations.firm.isEmpty) {
       const urgent = this.preemptions.placeHolders(maxPairs, nowMs);
       if (urgent.length > 0) return urgent;
     }
+
     for (const node of this.#expiring) this.#changedNodes.add(node);
     const hasWriters = this.firstWriters.waiting.size > 0;
     if (hasWriters) this.firstWriters.deleteReady(this.isConnected);
-    // Placing before everything is read would ignore priorities.
+    // Place nothing until all changed nodes and classes have been read. Otherwise a task could go
+    // before an unread task with a higher priority.
     if (!this.#readNodes(nowMs, opened)) return [];
     this.#reviewExclusions(nowMs, opened);
     if (!this.#readClasses()) return [];
+
     const pairs = this.#planQuarantined(maxPairs, nowMs, opened);
     reservations.beginPass(nowMs, opened);
     this.hasMore = !classes.wakeOpened(this.budget);
     this.#openThrottled(nowMs);
+
     const arrivals = this.inFlight.arrivals();
     // PERF: most passes of a full cluster end here.
     const mayStart =
       hasWriters ||
       (arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot)));
     if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
+
     const order = new TaskOrder(state, this.inFlight, nowMs, this.prefetcher.countWaiting());
     if (!new Pass(this, order, pairs).run(maxPairs, arrivals)) this.hasMore = true;
     // Read these nodes again in the next pass, because the plan may be rejected.
@@ -196,7 +218,10 @@ export class Scheduler implements PlacementObserver, PassContext {
     return pairs;
   }
 
-  /** A rate limit opens at its time, which the state learns only with the next batch. */
+  /**
+   * Releases the queues whose rate limit has opened by `nowMs`. The state itself learns of that
+   * only with the next batch.
+   */
   #openThrottled(nowMs: ClusterTime): void {
     const { throttled } = this.state.queues;
     if (throttled.first === undefined || throttled.first.wakeAt > nowMs) return;
@@ -211,13 +236,16 @@ export class Scheduler implements PlacementObserver, PassContext {
     for (const node of this.#changedNodes) {
       const known = this.nodes.get(node);
       if (known === undefined && ++added > this.budget) return false;
+
       const inFlight = this.inFlight.usedBy(node);
       this.#offers.update(node, inFlight, nowMs);
       this.#changedNodes.delete(node);
+
       const freeSlots = known?.values[SLOTS] ?? 0;
       const reserved = listReservedCapacity(node, this.reservations, nowMs);
       if (reserved.some(canExpire)) this.#expiring.add(node);
       else this.#expiring.delete(node);
+
       const load = withReserved(inFlight, this.reservations.firm.on(node));
       const isQuarantined = reserved.some(isWholeNode);
       if (isQuarantined) this.#quarantined.add(node);
@@ -226,6 +254,7 @@ export class Scheduler implements PlacementObserver, PassContext {
         (isQuarantined && !hasRule(this.state, 'servicesIgnoreQuarantine')) ||
         !this.isConnected(node.id);
       const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
+
       const indexed = this.nodes.get(node);
       if (indexed === undefined || isClosed) continue;
       if (indexed.isReserved) this.reservations.nodeChanged(indexed);
@@ -237,13 +266,19 @@ export class Scheduler implements PlacementObserver, PassContext {
     return true;
   }
 
-  /** Tasks avoid a node only while a better one exists, so a change of any node may open it. */
+  /**
+   * Makes the next pass check again the tasks that exclude nodes, if the nodes have changed or an
+   * exclusion has expired. A task avoids a node only while a better node exists, so a change of any
+   * node may make the avoided node acceptable.
+   */
   #reviewExclusions(nowMs: ClusterTime, opened: Opening[]): void {
     if (this.exclusionEndsAt <= this.state.nowMs) this.exclusionEndsAt = Number.POSITIVE_INFINITY;
     else if (this.#exclusionsVersion === this.nodes.version) return;
+
     for (const [{ pausedUntil }, node] of this.state.health.outliers)
       if (pausedUntil > 0) this.reopen(node);
     this.#readNodes(nowMs, opened);
+
     this.#exclusionsVersion = this.nodes.version;
     this.exclusionsChangedAt = ++this.nodes.clock;
     for (const each of this.excluding) this.#changedClasses.add(each);
@@ -266,6 +301,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     const { firm } = this.reservations;
     const before = firm.list('quarantine');
     if (state.queues.quarantined.first === undefined && before.length === 0) return [];
+
     const max = Math.min(maxPairs, MAX_QUARANTINED_PAIRS);
     const plan = planQuarantined(state, max, this.inFlight, nowMs, (requirements, taken) => {
       const accepts = (node: NodeEntry): boolean => !taken.has(node) && this.isConnected(node.id);
@@ -275,6 +311,7 @@ export class Scheduler implements PlacementObserver, PassContext {
         ...[...this.#expiring].filter((node) => nodes.get(node) !== undefined && accepts(node)),
       ];
     });
+
     const { pairs, reserved } = plan;
     for (const each of before) firm.release(each);
     for (const { task, node } of pairs.concat(reserved ?? [])) firm.add('quarantine', node, task);

@@ -4,7 +4,10 @@ import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { ClusterTime } from '../model/time.js';
 
-/** When time alone next changes which tasks wait, or where they may run; Infinity if never. */
+/**
+ * Returns the next time at which a timer changes which tasks are waiting, or where they may run.
+ * The result is Infinity if there is no such timer.
+ */
 export function nextChangeAt(state: ClusterState): ClusterTime {
   const { queues, deadlines, health, graph } = state;
   const delayed = queues.delayed.first;

@@ -13,8 +13,9 @@ type Competitor = Explanation['competing'][number];
 const MAX_LISTED_QUEUES = 10;
 
 /**
- * The other jobs on `nodes`, which are those that could run the due job.
- * PERF: reads every class with due tasks, and visits each task ahead.
+ * Finds the jobs that compete with a due job, and estimates the job's position in its queue.
+ * `nodes` are the nodes that could run the job. PERF: reads every class with due tasks, and visits
+ * each task that is ahead of the job.
  */
 export function findCompetition(
   scheduler: Scheduler,
@@ -29,9 +30,11 @@ export function findCompetition(
     if (!rows.has(queue)) rows.set(queue, createRow(queue));
     return rows.get(queue) as Competitor;
   };
+
   for (const { assigned } of nodes)
     for (const { schedulingClass } of assigned.values())
       if (isJob(schedulingClass.options)) rowOf(schedulingClass.queue).running++;
+
   const competes = createOverlapTest(scheduler, nodes);
   const ofSameQueue: SchedulingClass[] = [];
   for (const other of state.queues.active) {
@@ -40,17 +43,21 @@ export function findCompetition(
     if (!isSameQueue && findQueueBlocker(state, other.queueEntry, nowMs) !== null) continue;
     if (other !== own && !competes(other)) continue;
     if (isSameQueue) ofSameQueue.push(other);
+
     const isCounted = other === own && isInOpenList(scheduler, task, own);
     const pending = other.placeable - other.heldByGroup - Number(isCounted);
     if (pending <= 0) continue;
+
     const row = rowOf(other.queue);
     row.pending += pending;
     const top = [firstUngrouped(other)?.options.priority, other.openLanes.first?.priority];
     row.maxPriority = top.reduce(higher, row.maxPriority);
   }
+
   const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
   visible.sort((a, b) => b.pending + b.running - a.pending - a.running);
   const rest = visible.splice(MAX_LISTED_QUEUES);
+
   const position = estimatePosition(state.tasks.get(task.id) as TaskEntry, ofSameQueue, nowMs);
   return { position, competing: rest.length > 0 ? [...visible, rest.reduce(addRows)] : visible };
 }
@@ -80,7 +87,10 @@ const addRows = (a: Competitor, b: Competitor): Competitor => ({
 const higher = (a: number | null, b: number | null | undefined): number | null =>
   a === null ? (b ?? null) : Math.max(a, b ?? a);
 
-/** Returns a test of whether some of the nodes are suitable for a class that can run at all. */
+/**
+ * Returns a test of whether a class competes for these nodes. A class competes if it can run at
+ * all, and at least one of the nodes is suitable for it.
+ */
 function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
   const indexed = new Set(nodes.map((node) => scheduler.nodes.get(node)));
   const groups = new Set(Array.from(indexed, (each) => each?.group));

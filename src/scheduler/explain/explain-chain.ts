@@ -22,8 +22,9 @@ interface ChainContext {
 }
 
 /**
- * For a task that waits for others: follows the chain to the task that holds it up, and takes the
- * advice for that one from `explainOne`. Returns null for any other task.
+ * Explains a task that waits for other tasks. If A waits for B, and B waits for C, this follows the
+ * chain to C, and takes the summary and the advice for C from `explainOne`. Returns null if the
+ * task does not wait for other tasks.
  */
 export function explainChain(
   state: ClusterState,
@@ -35,6 +36,7 @@ export function explainChain(
   const start = graph.nodes.get(each.id);
   if (start === undefined || !isHeld(start) || tasks.get(each.id)?.status.state !== 'pending')
     return null;
+
   const chain: TaskId[] = [];
   const sentences = [describeWait(start)];
   const done = (unblock: string[] = []) => ({
@@ -45,6 +47,7 @@ export function explainChain(
         ? chain.toSpliced(MAX_LISTED - 1, chain.length - MAX_LISTED)
         : chain,
   });
+
   let node = start;
   while (chain.length < MAX_CHAIN) {
     const stale = node.stale > 0 && node.edges.find((edge) => getEdgeState(edge) === 'stale');
@@ -56,6 +59,7 @@ export function explainChain(
       );
       return done([`Retry the dependency: quorate retry ${id}.`]);
     }
+
     let id = findNext(state, node);
     while (id !== undefined && graph.earlyEnds.has(id))
       id = graph.earlyEnds.get(id)?.edges.find(isOpenEdge)?.target.id;
@@ -65,6 +69,7 @@ export function explainChain(
       sentences.push('It is held up by a task of another queue.');
       break;
     }
+
     chain.push(task.id);
     const next = graph.nodes.get(task.id);
     if (next === undefined || task.status.state !== 'pending' || !isHeld(next)) {
@@ -97,7 +102,7 @@ function describeWait(node: GraphNode): string {
   return `It waits for ${workflow.members.size + workflow.record.unexpanded} of its tasks.`;
 }
 
-/** The task for which a held one waits first. */
+/** Returns the task that a held task is waiting for first, which is the next task in the chain. */
 function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId | undefined {
   const { edges, parent, workflow, waitingIndex } = node;
   if (workflow?.record.stop != null) return pickMember(workflow.members);
@@ -110,7 +115,10 @@ function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId 
   return pickMember((waitingIndex >= 0 ? parent : workflow)?.members ?? []);
 }
 
-/** An active member if there is one, else the first that does not wait for a place. */
+/**
+ * Picks an active member if there is any. Otherwise it picks the first member that is neither
+ * delayed nor held back by its array's `maxParallel`.
+ */
 function pickMember(members: Iterable<GraphNode>): TaskId | undefined {
   let first: TaskId | undefined;
   for (const { id, isActive, waitingIndex, delayedUntil } of members) {

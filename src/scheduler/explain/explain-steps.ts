@@ -32,7 +32,10 @@ export function describeRetries(
     );
 }
 
-/** A sentence about the cancel of a task whose handler runs on. */
+/**
+ * A sentence for a task that was cancelled or has missed its deadline, but whose handler is still
+ * running to undo its work.
+ */
 export const describeUndo = ({ id, status }: Task): string[] =>
   status.undoReason === null || status.closing !== null
     ? []
@@ -40,16 +43,18 @@ export const describeUndo = ({ id, status }: Task): string[] =>
         `It ${status.cancelRequested ? 'was cancelled' : 'has missed its deadline'}, and its handler is still running to undo its work. To end the task without undoing its work: quorate cancel --force ${id}.`,
       ];
 
-/** What a suspended task waits for, and how to end that. */
+/** Explains what a suspended task waits for, and how to end the wait. */
 export function explainSuspension(
   state: ClusterState,
   task: Task,
   { time }: { time(at: ClusterTime): string },
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> {
   if (task.status.closing !== null) return explainClosing(state, task);
+
   const waits = state.histories.listWaits(task.id);
   const until = waits.reduce((first, wait) => Math.min(first, wait.until), FOREVER);
   const limit = until === FOREVER ? '' : `, at most until ${time(until)}`;
+
   const toAdvice = ({ kind, name, workflowId }: OpenWait): string => {
     if (kind === 'wait')
       return `Send the signal: quorate signal ${task.id} ${JSON.stringify(name)}.`;
@@ -59,6 +64,7 @@ export function explainSuspension(
       return `Wait, or end the sleep: quorate wake ${task.id} ${JSON.stringify(name)}.`;
     return `Wait, or try step ${JSON.stringify(name)} again now: quorate retry ${task.id}.`;
   };
+
   return {
     summary: `Suspended, and not using a worker slot. It waits for ${describeWaits(waits)}${limit}.`,
     unblock: waits.slice(0, MAX_LISTED).map(toAdvice),

@@ -80,12 +80,14 @@ export function explain(
     recentWaits: null,
     nodes: [],
   };
+
   const position = task.status.state === 'pending' ? state.tasks.get(id) : undefined;
   if (position === undefined) return result;
   if (result.pendingReason === 'suspended')
     return { ...result, ...explainSuspension(state, task, context) };
   const chain = explainChain(state, task, context, (holder) => explain(state, holder, context));
   if (chain !== null) return { ...result, ...chain };
+
   const { schedulingClass, queued } = position;
   const reservations = findReservations(task, context);
   const verdicts = Array.from(state.nodes.values(), (node) =>
@@ -93,12 +95,14 @@ export function explain(
   );
   // Nodes with the fewest obstacles first.
   verdicts.sort((a, b) => a.reasons.length - b.reasons.length || (a.node.id < b.node.id ? -1 : 1));
+
   const usable = [...state.nodes.values()].filter((node) => canEverFit(node, schedulingClass));
   const isDueJob = isJob(task.options) && queued !== 'delayed' && queued !== 'blocked';
   if (scheduler !== null && usable.length > 0 && isDueJob)
     Object.assign(result, findCompetition(scheduler, task, schedulingClass, usable, context));
   result.reservation = reservations.find(({ taskId }) => taskId === id) ?? reservations[0] ?? null;
   result.recentWaits = context.getRecentWaits(schedulingClass.queueEntry.name);
+
   return {
     ...result,
     summary: pendingSummary(state, task, position, verdicts, context),
@@ -124,6 +128,7 @@ function judge(
   const reasons = findObstacles(node, task).filter(({ code }) => code !== 'roomKept');
   if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
     reasons.unshift(NOT_CONNECTED);
+
   const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
   for (const reserved of listReservedAgainst(
     state,
@@ -133,6 +138,7 @@ function judge(
     nowMs,
   ))
     reasons.push(...describeReservedCapacity(reserved, node, task, { queue: canSee, service }));
+
   const obstacle = findQuarantineObstacle(state, node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
   if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
@@ -207,6 +213,7 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
       `It was preempted ${count(times, 'time')}, most recently for ${formatPreemptor(canSee(by.queue) ? by : null)}.${safe}`,
     );
   }
+
   const own = scheduler?.reservations.firm
     .list('preemption')
     .find(({ holder }) => holder.id === id);
@@ -282,12 +289,14 @@ function stateSummary(task: Task, nowMs: number): string {
   const tries = `attempt ${task.status.attempt} of ${attemptLimit(task)}`;
   if (task.status.revocation !== null)
     return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. The attempt will end when its lease has run out.`;
+
   const cause = getStopCause(task);
   const progress =
     task.status.stuckAt > 0
       ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
       : 'its worker is stopping it';
   const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
+
   switch (task.status.state) {
     case 'pending':
       return 'The task is pending.';
@@ -336,6 +345,7 @@ function pendingSummary(
     sentences.push(
       `It waits until task ${state.uniqueKeys.getBlocker(task)} has ended, because that task has the same unique key.`,
     );
+
   const since =
     state.paused.get(toClusterPause(schedulingQueueOf(task))) ??
     state.paused.get(schedulingQueueOf(task));
@@ -343,6 +353,7 @@ function pendingSummary(
     sentences.push(
       `${state.paused.has(toClusterPause(schedulingQueueOf(task))) ? 'The whole cluster' : 'Its queue'} is paused since ${time(since)}, so the task cannot start.`,
     );
+
   const blocker = findStartBlocker(state, position, nowMs);
   if (blocker?.reason === 'limit') sentences.push(describeLimit(task, blocker, time));
   const quota = blocker?.reason === 'limit' ? findSpentQuota(position, nowMs) : null;
@@ -351,6 +362,7 @@ function pendingSummary(
   const keeper = blocker === null ? scheduler?.findKeeper(task, nowMs) : undefined;
   if (keeper !== undefined)
     sentences.push(`The next start that the limits allow is kept for task ${keeper.id}.`);
+
   const next = nextDeadline(task);
   if (next !== null)
     sentences.push(
@@ -360,6 +372,7 @@ function pendingSummary(
     sentences.push(
       'The worker process ended while this task was running, so the task must now run alone.',
     );
+
   const fit = verdicts.filter(fitting).length;
   const busy = verdicts.filter(onlyBusy).length;
   const slowed = verdicts.find(only('nodeSlowed'));
@@ -397,6 +410,7 @@ function pendingSummary(
       'Its volume does not exist yet. When it is the turn of this task, the volume will be created on a node that has room.',
     );
   else sentences.push(`None of ${count(verdicts.length, 'node')} can run it.`);
+
   if (verdicts.length > MAX_LISTED_NODES)
     sentences.push(
       `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, starting with the nodes that have the fewest obstacles.`,
@@ -442,6 +456,7 @@ function formatFacts(
         ? `It is number ${position} in queue ${queueOf(task)}.`
         : `It is about number ${position} in queue ${queueOf(task)}, where its group ${group} takes turns with any other groups.`,
     );
+
   for (const { queue, running, pending, maxPriority } of competing) {
     // Do not print "0 pending". Tasks that a limit holds back are not counted here, so the queue
     // may still have a long backlog.
@@ -451,6 +466,7 @@ function formatFacts(
       `On the same nodes, ${queue === null ? 'further queues have' : `queue ${queue} has`} ${running} running${waiting}${maxPriority === null ? '' : `, up to priority ${maxPriority}`}.`,
     );
   }
+
   if (reservation !== null)
     facts.push(
       `Node ${reservation.nodeId} is reserved for ${reservation.taskId === task.id ? 'it' : formatHolder(reservation.taskId, reservation)}.`,
@@ -472,6 +488,7 @@ function priorityAdvice(
   // A priority would not help here: an instance has no priority, and a job can never go ahead of an
   // instance.
   if (!isJob(task.options) || (reservation !== null && !isJob(reservation))) return [];
+
   const isHolder = reservation?.taskId === task.id;
   const rivals = competing.flatMap(({ queue, maxPriority }) => {
     const winsTie =
@@ -480,6 +497,7 @@ function priorityAdvice(
       ? []
       : maxPriority;
   });
+
   const needed =
     Math.max(...rivals, ...(reservation === null || isHolder ? [] : [reservation.priority])) + 1;
   return needed > task.options.priority && needed <= MAX_PRIORITY
@@ -497,6 +515,7 @@ function advice(
   const { paused } = state;
   const help: string[] = [];
   const { constraints, devices } = task.options;
+
   if (position.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
   const { run } = task;
   if (paused.has(toClusterPause(schedulingQueueOf(task))))
@@ -504,6 +523,7 @@ function advice(
   const queue = schedulingQueueOf(task);
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
+
   const blocker = findStartBlocker(state, position, nowMs);
   if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
   else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')
@@ -512,6 +532,7 @@ function advice(
     help.push(`Wait, or change ${blocker.limit} with quorate queues set ${queue}.`);
   if (blocker?.reason === 'limit' && findSpentQuota(position, nowMs) !== null)
     help.push(SPENT_QUOTA_ADVICE);
+
   if (verdicts.length === 0) return [...help, 'Start a worker: quorate worker --managers ...'];
   if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
     return [...help, `Start a worker that has the handler ${run.name}.`];
@@ -528,6 +549,7 @@ function advice(
   if (verdicts.every(has('featureMissing'))) return [...help, 'Upgrade a worker.'];
   if (verdicts.every(has('grantMissing')))
     return [...help, `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`];
+
   const unset = listSecretIds(task.options).find((id) => !state.secrets.available.has(id));
   if (unset !== undefined) return [...help, `It waits, because ${describeUnset(unset)}.`];
   const lacksVolume = findVolumeObstacle(state, task.options.volumes);
@@ -543,6 +565,7 @@ function advice(
       ...help,
       'Wait until that writer ends, or stop it. If this task only reads the volume, set readOnly.',
     ];
+
   if (verdicts.every(has('secretMissing'))) {
     const missing = formatSecrets(missingSecrets(position.schedulingClass, verdicts));
     help.push(
@@ -556,6 +579,7 @@ function advice(
     );
     return help;
   }
+
   if (verdicts.some(fitting)) {
     const keeper = blocker === null ? scheduler?.findKeeper(task, nowMs) : undefined;
     if (keeper !== undefined)
@@ -566,15 +590,18 @@ function advice(
       );
     return help;
   }
+
   const busy = verdicts.find(onlyBusy);
   if (busy !== undefined)
     help.push(`Wait until tasks on node ${busy.node.id} or another busy node end, or add a node.`);
+
   /** Adds the advice for the first node that has no other obstacle. */
   const adviseOn = (code: ReasonCode, format: (nodeId: string) => string): void => {
     const found = verdicts.find(only(code));
     if (found !== undefined) help.push(format(found.node.id));
   };
   const suffices = 'nothing else keeps the task from running there';
+
   adviseOn(
     'nodeNotConnected',
     (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
@@ -590,6 +617,7 @@ function advice(
     );
   adviseOn('nodeDraining', (id) => `Undrain node ${id}: ${suffices}.`);
   adviseOn('nodePaused', (id) => `Call worker.resume() on node ${id}: ${suffices}.`);
+
   const lostNodes = verdicts.filter(only('nodeLost'));
   const lost = lostNodes.find((verdict) => !unknownSize(verdict)) ?? lostNodes[0];
   if (lost !== undefined)
@@ -600,6 +628,7 @@ function advice(
     'noCapacity',
     (id) => `Start a worker for node ${id} again, with capacity: ${suffices}.`,
   );
+
   const unlabelled = verdicts.find(only('labelMismatch'));
   if (unlabelled !== undefined)
     help.push(
@@ -609,6 +638,7 @@ function advice(
     help.push(
       `No node satisfies the constraints: add a node with ${constraints.map(formatConstraint).join('; ')}.`,
     );
+
   const sized = verdicts.filter((verdict) => !unknownSize(verdict));
   if (
     sized.length > 0 &&
@@ -618,6 +648,7 @@ function advice(
       `No node ${sized.length < verdicts.length ? 'whose size is known ' : ''}is large enough: add a node with at least ${formatSize(position.options)}, or request fewer resources.`,
     );
   }
+
   if (help.length === 0)
     help.push(`Add a node with ${formatList(describeRequirements(position.schedulingClass))}.`);
   return help;

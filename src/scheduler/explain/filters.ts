@@ -26,7 +26,9 @@ import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import type { ReservedCapacity } from '../room/reserved-capacity.js';
 
-/** Why a node cannot run a task. `...Busy` reasons end when other tasks do; the others do not. */
+/**
+ * Why a node cannot run a task. A reason whose name ends in `Busy` goes away when other tasks end.
+ */
 export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
@@ -192,7 +194,7 @@ const UNITS = {
   memoryMiB: ['MiB of memory', 'MiB of memory'],
   slots: ['slot', 'slots'],
 } as const;
-/** In cores rather than millicores. */
+/** Returns the amount of a resource for display, with CPU in cores rather than millicores. */
 const getAmount = (resources: Resources, name: keyof Resources): number =>
   name === 'cpuMillis' ? resources.cpuMillis / 1000 : resources[name];
 /** `0.5 cores`, `512 MiB of memory`, `1 slot` */
@@ -204,6 +206,7 @@ export const formatAmount = (resources: Resources, name: keyof Resources): strin
 function describeResource(node: NodeEntry, needed: Resources, name: keyof Resources): Reason | [] {
   // The capacity of a stopped worker says nothing about the next worker of a lost node.
   if (hasNoCapacity(node)) return node.state === 'lost' ? [] : NO_CAPACITY;
+
   const { capacity, used } = node;
   const [never, busy] = CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
@@ -217,11 +220,13 @@ function describeDevices(node: NodeEntry, kind: string, needed: number): Reason 
   const offered = countDevices(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
   if (needed <= free) return [];
+
   const port = parsePortKind(kind);
   if (port !== null)
     return offered === 0
       ? { code: 'devicesInsufficient', detail: `its worker needs --allow-port ${port}` }
       : { code: 'devicesBusy', detail: `another instance has the port ${kind}` };
+
   if (needed > offered)
     return {
       code: 'devicesInsufficient',
@@ -266,6 +271,7 @@ export function findQuarantineObstacle(
   nowMs: ClusterTime,
 ): Reason | null {
   if (task.status.quarantinedUntil <= nowMs) return null;
+
   const counts = ({ options }: Task): boolean =>
     isJob(options) || !hasRule(state, 'servicesIgnoreQuarantine');
   const tasks = [...node.assigned.values()].filter(counts).length;
@@ -285,7 +291,9 @@ export const formatHolder = (
     ? `instance ${taskId ?? 'of another team'}`
     : `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
 
-/** Says for which work the room is held that the task would need, and why. */
+/**
+ * Explains for which other work, and why, the room that the task needs on this node is reserved.
+ */
 export function describeReservedCapacity(
   reserved: ReservedCapacity,
   node: NodeEntry,
@@ -293,10 +301,12 @@ export function describeReservedCapacity(
   canSee: { queue(name: string): boolean; service: CanSeeService },
 ): Reason[] {
   if (reserved.reason === 'places') return describePlaces(node, task, canSee.service);
+
   const { options } = reserved.holder;
   const id = canSee.queue(queueOf(reserved.holder)) ? reserved.holder.id : null;
   const name = id === null ? 'another task' : `task ${id}`;
   const service = id === null ? 'another service' : `service ${options.serviceId}`;
+
   const details: Record<typeof reserved.reason, string> = {
     runsAlone: `${name} runs there alone, because the worker process died while running it`,
     quarantine: `it gets nothing new, so that ${name} can run there alone: the worker process died while running it`,

@@ -17,14 +17,18 @@ export function findPendingReason(
 ): PendingReason | null {
   const task = state.tasks.get(id);
   if (task?.status.state !== 'pending') return null;
+
   const { schedulingClass } = task;
   const blocker = findStartBlocker(state, task, nowMs);
   if (blocker !== null) return blocker.reason;
+
   const isFeasible = scheduler?.isFeasible(schedulingClass) ?? scanNodes(state, schedulingClass);
   return isFeasible ? getNodeReason(state, schedulingClass) : 'noSuchNode';
 }
 
-/** PERF: the tasks of a list often share their class. */
+/**
+ * PERF: the last result is cached for each class, because the tasks in a list often share a class.
+ */
 const scans = new WeakMap<SchedulingClass, { revision: number; isFeasible: boolean }>();
 
 /** Whether any node could run a task of the class, for a manager without a scheduler. */
@@ -32,6 +36,7 @@ export function scanNodes(state: ClusterState, schedulingClass: SchedulingClass)
   const { nodes, revision } = state;
   const last = scans.get(schedulingClass);
   if (last?.revision === revision) return last.isFeasible;
+
   let isFeasible = false;
   for (const node of nodes.values()) {
     isFeasible = canEverRun(state, node, schedulingClass);

@@ -61,17 +61,25 @@ interface BatchEffect {
   status: 'unread' | 'known' | 'unknown';
   readonly commands: readonly Command[];
   readonly queues: QueueChanges;
-  /** The tasks that it assigns. */
+  /** The tasks that the batch assigns. */
   readonly assigned: { readonly node: NodeEntry; readonly task: WaitingTask }[];
-  /** The epochs of the attempts whose success it reports first. */
+  /**
+   * The epochs of the attempts whose success this batch reports, and no earlier batch has reported.
+   */
   readonly succeeded: Epoch[];
-  /** The tasks with dependents or a workflow that it ends. */
+  /**
+   * The tasks that the batch ends. They are needed to predict the effects on dependents and
+   * workflows, so the set is empty if the cluster has neither.
+   */
   ending: ReadonlySet<TaskId>;
-  /** The unique keys that its submits take. */
+  /** The unique keys that the batch's submits take. */
   readonly keys: Set<string>;
-  /** The tasks that it submits or releases, less some that are assigned already. */
+  /**
+   * The tasks that the batch submits or releases. Tasks that have been assigned since are removed
+   * lazily, by `InFlight.arrivals`.
+   */
   arrivals: WaitingTask[];
-  /** Resources that it takes from a node, or frees with -1. */
+  /** The resources that the batch takes on a node (sign 1), or frees there (sign -1). */
   readonly uses: {
     readonly node: NodeEntry;
     readonly requirements: Requirements;
@@ -142,7 +150,11 @@ export class InFlight {
     return this.#effects.map(({ queues }) => queues);
   }
 
-  /** Called when a batch with the time `nowMs` is proposed. Returns whether a plan may add to it. */
+  /**
+   * Called when a batch with the time `nowMs` is proposed. Returns true if the scheduler should
+   * plan assignments for this batch, because the effects of all batches are known, and this batch
+   * may let a task start.
+   */
   add(state: ClusterState, commands: readonly Command[], nowMs = state.nowMs): boolean {
     const added: BatchEffect = {
       number: ++this.added,
@@ -157,13 +169,16 @@ export class InFlight {
       uses: [],
     };
     this.#effects.push(added);
+
     for (const command of commands)
       if (command.type === 'assign') this.complete(state, command.pairs);
+
     for (const effect of this.#effects) {
       if (effect.status === 'unread')
         effect.status = this.#foresee(state, effect, nowMs) ? 'known' : 'unknown';
       if (effect.status === 'unknown') return false;
     }
+
     // With a tick, a rate limit may have opened.
     const opens =
       added.uses.some(({ sign }) => sign < 0) || commands.some(({ type }) => type === 'tick');
@@ -178,10 +193,12 @@ export class InFlight {
       arrivals ??= new Map(this.arrivals().map((task) => [task.id, task]));
       return arrivals.get(id);
     };
+
     for (const { taskId, nodeId } of pairs) {
       const requirements = state.tasks.get(taskId) ?? findArrival(taskId);
       const node = state.nodes.get(nodeId);
       if (requirements === undefined || node === undefined) continue;
+
       this.#tasks.add(taskId);
       effect.assigned.push({ node, task: requirements });
       effect.queues.start(requirements);
@@ -194,6 +211,7 @@ export class InFlight {
   remove(commands: readonly Command[]): void {
     const index = this.#effects.findIndex((effect) => effect.commands === commands);
     if (index < 0) return;
+
     const { assigned, succeeded, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
     for (const { task } of assigned) this.#tasks.delete(task.id);
     for (const epoch of succeeded) this.#succeeded.delete(epoch);
@@ -213,6 +231,7 @@ export class InFlight {
       nowMs
     )
       return false;
+
     const reported = new Set<TaskEntry>();
     const submits: WaitingTask[] = [];
     /** For each arrival, how many of the batch's starts come before it. */
@@ -220,6 +239,7 @@ export class InFlight {
     let starts = 0;
     let startsAtReport = 0;
     this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
+
     for (const command of effect.commands) {
       if (!readCommand(state, command, nowMs, reported)) return false;
       if (command.type === 'assign') starts += command.pairs.length;
@@ -229,6 +249,7 @@ export class InFlight {
       submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
       positions.push(starts);
     }
+
     // A worker repeats a success when its report is slow, but the slot becomes free only once.
     const successes = [...reported].filter(({ status }) => !this.#succeeded.has(status.epoch));
     const ending = state.graph.nodes.size === 0 ? NO_IDS : new Set(successes.map(({ id }) => id));
@@ -237,12 +258,15 @@ export class InFlight {
     const released = findReleasedTasks(state, successes, isEnding);
     if (released === null || released.some((task) => isInOrderedGroup(state.queues, task)))
       return false;
+
     const arrivals = submits.concat(released);
     if (!this.#knowsTurns(state, arrivals, successes.length)) return false;
+
     effect.ending = ending;
     effect.arrivals = arrivals;
     for (const [i, task] of arrivals.entries())
       effect.queues.arrive(task, positions[i] ?? startsAtReport);
+
     for (const task of successes) {
       const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
       this.#use(node, task.schedulingClass, -1);
@@ -255,7 +279,10 @@ export class InFlight {
     return true;
   }
 
-  /** Returns false if another task has the submit's unique key: only `apply` knows what follows. */
+  /**
+   * Records the unique key of a submitted task. Returns false if another task has that key, because
+   * only `apply` knows what happens in that case.
+   */
   #takeKey(state: ClusterState, effect: BatchEffect, task: TaskSpec, nowMs: ClusterTime): boolean {
     if (task.own.unique === null) return true;
     const key = scopedKey(task, task.own.unique.key);
@@ -265,13 +292,16 @@ export class InFlight {
   }
 
   /**
-   * A queue that had no tasks gets its turn when one arrives, so that turn depends on the
-   * starts and ends before it. Returns false if it could matter and some of those are in flight.
+   * Returns whether the turns of the arriving tasks' queues can be predicted. An empty queue is
+   * given its turn when a task arrives, so that turn depends on which tasks have started and ended
+   * before. The result is false if such a turn could matter, and some of those starts or ends are
+   * still in flight.
    */
   #knowsTurns(state: ClusterState, arrivals: readonly WaitingTask[], ends: number): boolean {
     if (arrivals.length === 0) return true;
     const names = new Set(arrivals.map(schedulingQueueOf));
     if (names.size === 1 && !this.#hasWaiting(state)) return true;
+
     const changes = this.queueChanges();
     const hasStarts = changes.some(({ starts }) => starts > 0);
     return [...names].every((name) => {
@@ -307,8 +337,10 @@ function readCommand(
     return links === null && delay === 0 && runAt <= nowMs;
   }
   if (command.type !== 'report') return ['assign', 'tick', 'purge'].includes(command.type);
+
   const node = state.nodes.get(command.nodeId);
   if (node?.session !== command.session) return true;
+
   for (const { taskId, epoch, state: end } of command.items) {
     if (end === 'running') continue;
     const task = node.assigned.get(taskId);

@@ -25,11 +25,15 @@ export interface TaskGroup {
   readonly tasks: WaitingTask[];
 }
 
-/** PERF: computes a key only when the requirements change. */
+/**
+ * PERF: a key is computed only for a task whose requirements differ from those of the previous
+ * task.
+ */
 export function groupByRequirements(tasks: WaitingTask[]): TaskGroup[] {
   const [first] = tasks;
   if (first !== undefined && tasks.every((task) => sameRequirements(first, task)))
     return [{ requirements: first, tasks }];
+
   const groups = new Map<string, TaskGroup>();
   let latest: TaskGroup | null = null;
   for (const task of tasks) {
@@ -43,7 +47,10 @@ export function groupByRequirements(tasks: WaitingTask[]): TaskGroup[] {
   return [...groups.values()];
 }
 
-/** The tasks of a group in order of placement, without repeated submits. */
+/**
+ * Yields the tasks of a group in order of placement. A repeated submit of a task that already
+ * exists is left out.
+ */
 export function* inOrder(
   state: ClusterState,
   tasks: WaitingTask[],

@@ -12,7 +12,10 @@ export interface UsageChange {
   readonly starts: ClusterTime[];
   ends: number;
   slots: number;
-  /** The number of its last start among all starts, from 1; 0 if it has none. */
+  /**
+   * The position of this queue's or group's last start among all starts in flight, counted from 1.
+   * It is 0 if the queue or group starts nothing.
+   */
   lastStart: number;
   /** A task that succeeds, and so lets the next task of an ordered group start. */
   succeeded: TaskId | null;
@@ -46,7 +49,7 @@ export class QueueChanges {
     this.#at = at;
   }
 
-  /** The task becomes due after this many of the batch's starts. */
+  /** Records that the task becomes due after the first `starts` starts of the batch. */
   arrive(spec: TaskSpec, starts: number): void {
     this.#getQueue(spec).due.push({ group: spec.own.group, sign: 1, position: starts + 0.5 });
   }
@@ -91,7 +94,10 @@ export class QueueChanges {
   }
 }
 
-/** The turns of the groups that these batches change: the rules of `apply`, run on copies. */
+/**
+ * Predicts the turns of the groups that these batches change, by running the rules of `apply` on
+ * copies of the groups.
+ */
 export function foreseeTurns(
   batches: readonly QueueChanges[],
   name: string,
@@ -109,6 +115,7 @@ export function foreseeTurns(
         copy = { turn, due, isBusy };
         copies.set(group, copy);
       }
+
       countDue(round, copy, sign);
       if (sign === -1) takeGroupTurn(round, copy);
     }
@@ -116,7 +123,10 @@ export function foreseeTurns(
   return copies;
 }
 
-/** The change of a queue, or of one of its groups, by all these batches in order. */
+/**
+ * Adds up, in order, what these batches change for one group of a queue, or for the whole queue if
+ * `group` is null.
+ */
 export function sumChanges(
   batches: readonly QueueChanges[],
   queue: string,

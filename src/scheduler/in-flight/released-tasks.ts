@@ -10,10 +10,13 @@ import type { Task } from '../../model/model.js';
 const MAX_EDGES = 4096;
 
 /**
- * The tasks that these successes may release, or null if only `apply` can tell. `isEnding` covers
- * them and the successes in earlier batches. The result may have too many tasks, which `assign`
- * rejects, but never too few. So this knows no rule of workflows or keys: it gives up unless jobs
- * simply follow the success of other jobs.
+ * Predicts which dependent tasks these successes will release. Returns null if only `apply` can
+ * tell. `isEnding` is true for the tasks in `successes`, and for the tasks that succeed in earlier
+ * batches.
+ *
+ * The result may have too many tasks, because `assign` will reject the extra tasks, but it must
+ * never have too few. This function does not repeat the rules of workflows or unique keys. Instead,
+ * it gives up unless jobs simply wait for the success of other jobs.
  */
 export function findReleasedTasks(
   { graph, tasks, uniqueKeys, nowMs }: ClusterState,
@@ -30,6 +33,7 @@ export function findReleasedTasks(
     for (const { id } of members) if (!isEnding(id)) return true;
     return false;
   };
+
   const parents = new Set<WorkflowEntry>();
   const dependents = new Set<GraphNode>();
   /** Whether other tasks may be waiting for the task's unique key, or have joined it. */
@@ -39,6 +43,7 @@ export function findReleasedTasks(
       graph.targets.has(task.id) ||
       uniqueKeys.getWaiter(scopedKey(task, task.own.unique.key)) !== null);
   if (successes.some(sharesKey)) return null;
+
   for (const { id, own } of successes) {
     const parent = own.links === null ? null : graph.nodes.get(id)?.parent;
     if (parent != null) parents.add(parent);
@@ -49,6 +54,7 @@ export function findReleasedTasks(
     }
   }
   for (const parent of parents) if (!isUnaffected(parent)) return null;
+
   const released: Task[] = [];
   for (const node of dependents) {
     // PERF: the last dependency of a fan-in tends to end last.

@@ -7,13 +7,16 @@ export class Branch<Item, Values extends number[]> {
   readonly values: Values;
   /** For each of `values`, an upper bound over the subtree. */
   readonly max: Values;
-  /** Optional: the item's place in the order of tasks, and the first one in the subtree. */
+  /**
+   * The item's rank in the order of tasks, and the earliest rank in the subtree. Both are null in a
+   * tree that does not use ranks.
+   */
   rank: TurnRank | null = null;
   firstRank: TurnRank | null = null;
   parent: Branch<Item, Values> | null = null;
   left: Branch<Item, Values> | null = null;
   right: Branch<Item, Values> | null = null;
-  /** The treap's priority; 0 while it is in no tree. */
+  /** The branch's random priority in the treap, or 0 while the branch is not in a tree. */
   weight = 0;
 
   constructor(item: Item, values: Values, max = values.slice() as Values) {
@@ -47,6 +50,7 @@ export class MaxTree<Item, Values extends number[]> {
   remove(branch: Branch<Item, Values>): void {
     if (branch.weight === 0) return;
     branch.weight = 0;
+
     const { parent } = branch;
     const rest = merge(branch.left, branch.right);
     if (rest !== null) rest.parent = parent;
@@ -96,6 +100,7 @@ function link<Item, Values extends number[]>(
   top.right = right;
   if (left !== null) left.parent = top;
   if (right !== null) right.parent = top;
+
   top.firstRank = earlier(top.rank, earlier(left?.firstRank ?? null, right?.firstRank ?? null));
   const { values, max } = top;
   const a = left === null ? values : left.max;

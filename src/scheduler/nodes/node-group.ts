@@ -2,7 +2,10 @@ import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
 import { countDevices } from '../../cluster/state/fit.js';
 import { Branch, MaxTree } from './max-tree.js';
 
-/** A node as numbers, which the constants below index. */
+/**
+ * The numbers by which nodes are sorted and searched. The constants below are the indexes into this
+ * tuple.
+ */
 export type NodeValues = [
   freeCpuMillis: number,
   freeMemoryMiB: number,
@@ -39,7 +42,10 @@ export interface IndexedNode {
   readonly node: NodeEntry;
   /** A new registration makes a new IndexedNode. */
   readonly session: number;
-  /** `label=value` for its labels and handlers (state/labels.ts), and '', which all nodes have. */
+  /**
+   * A key `label=value` for each of the node's labels and handlers (state/labels.ts), and the key
+   * '', which all nodes have.
+   */
   readonly keys: readonly string[];
   readonly values: NodeValues;
   group: NodeGroup;
@@ -48,14 +54,17 @@ export interface IndexedNode {
   kept: NodeEntry['kept'];
   /** The node's revision when it was last read. */
   revision: number;
-  /** NodeIndex.clock when it last gained capacity. */
+  /** The value of NodeIndex.clock when the node last gained capacity. */
   openedAt: number;
-  /** Its worker is not connected, or it is kept from all tasks. */
+  /** Whether the node takes no tasks at all, for example because its worker is not connected. */
   isClosed: boolean;
   isReserved: boolean;
 }
 
-/** Best fit: the fewest free devices, then CPU, memory and slots. */
+/**
+ * The order for best fit. The fuller node has fewer free devices. Ties are broken by free CPU, then
+ * by free memory, and then by free slots.
+ */
 export const isFuller = (a: NodeValues, b: NodeValues): boolean =>
   (b[MINUS_DEVICES] - a[MINUS_DEVICES] ||
     a[CPU] - b[CPU] ||
@@ -66,7 +75,10 @@ export const isFuller = (a: NodeValues, b: NodeValues): boolean =>
 export const isEmptier = (a: NodeValues, b: NodeValues): boolean =>
   (b[SHARE] - a[SHARE] || a[SESSION] - b[SESSION]) < 0;
 
-/** Nodes in one order. PERF: sorts only when it is read, as most clusters use one order only. */
+/**
+ * Keeps nodes sorted in one order. PERF: changed nodes are put back into the tree only when the
+ * tree is read, because most clusters use only one of the two orders.
+ */
 class SortedNodes {
   readonly #tree: MaxTree<IndexedNode, NodeValues>;
   readonly #branches = new Map<IndexedNode, NodeBranch>();
@@ -102,13 +114,13 @@ class SortedNodes {
 /** Nodes that are suitable for the same tasks, apart from their size. */
 export class NodeGroup {
   readonly key: string;
-  /** A copy of its first node. */
+  /** A copy of the group's first node, which stands for all its nodes in checks of suitability. */
   readonly sample: NodeEntry;
-  /** The kinds of devices that its nodes have. */
+  /** The kinds of devices that the group's nodes have. */
   readonly kinds: readonly string[];
   readonly fullestFirst = new SortedNodes(isFuller);
   readonly emptiestFirst = new SortedNodes(isEmptier);
-  /** Sums over its nodes. */
+  /** The free resources of all nodes in the group together. */
   readonly free = { cpuMillis: 0, memoryMiB: 0, slots: 0, devices: 0 };
   size = 0;
   /** How much tasks depend on these nodes (packing.ts). */
@@ -139,6 +151,7 @@ export class NodeGroup {
     const { node, values, load } = indexed;
     const { cpuMillis, memoryMiB, slots } = node.capacity;
     this.#count(values, -1);
+
     values[CPU] = Math.max(0, cpuMillis - load.used.cpuMillis);
     values[MEMORY] = Math.max(0, memoryMiB - load.used.memoryMiB);
     values[SLOTS] = Math.max(0, slots - load.used.slots);
@@ -147,6 +160,7 @@ export class NodeGroup {
       memoryMiB > 0 ? values[MEMORY] / memoryMiB : 1,
       slots > 0 ? values[SLOTS] / slots : 1,
     );
+
     values[MINUS_DEVICES] = 0;
     for (let i = 0; i < this.kinds.length; i++) {
       const kind = this.kinds[i] as string;
@@ -154,6 +168,7 @@ export class NodeGroup {
       values[FIRST_KIND + i] = free;
       values[MINUS_DEVICES] -= free;
     }
+
     values[OPENED_AT] = indexed.isClosed || indexed.isReserved ? 0 : indexed.openedAt;
     this.#count(values, 1);
     this.fullestFirst.update(indexed);

@@ -43,11 +43,20 @@ import {
 } from './node-group.js';
 import { isPacked, Packing } from './packing.js';
 
-/** A label with more values, such as a host name, does not divide nodes into groups. */
+/**
+ * If a label has more values than this, as a host name does, nodes are grouped only by whether they
+ * have the label, and not by its value.
+ */
 const MAX_GROUPING_VALUES = 32;
-/** If such a label selects at most this many nodes, they are checked one by one. */
+/**
+ * If a constraint on such a label selects at most this many nodes, those nodes are checked one by
+ * one.
+ */
 const MAX_PINNED_NODES = 256;
-/** A longer search for balanced CPU and memory gains little, and leaves fewer nodes empty. */
+/**
+ * The search for a node on which CPU and memory stay balanced gives up after this many nodes. A
+ * longer search gains little, and leaves fewer nodes empty.
+ */
 const MAX_UNBALANCED_NODES = 4;
 const MAX_CACHED_SCOPES = 4096;
 const NO_NODE = '' as NodeId;
@@ -55,12 +64,15 @@ const NO_NODE = '' as NodeId;
 /** Where to look for nodes, for all requirements that differ only in CPU and memory. */
 export interface Scope {
   readonly key: string;
-  /** Without CPU and memory. */
+  /** The requirements, with CPU and memory set to 0. */
   readonly requirements: Requirements;
   /** The NodeIndex.version for which the fields below hold. */
   version: number;
   groups: readonly NodeGroup[];
-  /** Single nodes, each as a tree of its own. */
+  /**
+   * The nodes that are checked one by one instead of through a group. Each node is a tree of its
+   * own.
+   */
   pinned: readonly NodeBranch[];
   /** The known results of `shareNode` for this scope and others. */
   shares: WeakMap<Scope, boolean> | null;
@@ -70,7 +82,10 @@ export interface Scope {
 export interface NodeQuery {
   readonly scope: Scope;
   readonly requirements: Requirements;
-  /** Only nodes that gained capacity after this value of the clock; 0 for all. */
+  /**
+   * The search considers only nodes that gained capacity after this value of NodeIndex.clock. With
+   * 0, it considers all nodes.
+   */
   readonly since: number;
   readonly accepts: ((node: NodeEntry) => boolean) | null;
 }
@@ -92,7 +107,10 @@ export class NodeIndex {
   readonly #quarantined: ReadonlySet<NodeEntry>;
   readonly #nodes = new Map<NodeEntry, IndexedNode>();
   readonly #groups = new Map<string, NodeGroup>();
-  /** The labels that constraints have named, and what about them divides nodes into groups. */
+  /**
+   * The labels that constraints have named. For each label, this says whether nodes are grouped by
+   * its value or only by its presence.
+   */
   readonly #labels = new Map<string, 'value' | 'presence'>();
   readonly #scopes = new Map<string, Scope>();
   #latest: Scope | null = null;
@@ -117,8 +135,9 @@ export class NodeIndex {
   }
 
   /**
-   * Reads a node again; `inFlight` is added to its load. Returns what it has gained: nothing, only
-   * slots, or possibly anything. `force` assumes the last.
+   * Reads a node again, and adds `inFlight` to the node's load. Returns what capacity the node has
+   * gained: nothing, only slots, or possibly anything. With `force`, a ready node counts as having
+   * gained anything.
    */
   update(
     node: NodeEntry,
@@ -131,19 +150,23 @@ export class NodeIndex {
     const known = this.#nodes.get(node);
     if (known !== undefined && (!isReady || known.session !== node.session)) this.#delete(known);
     if (!isReady) return 'nothing';
+
     const indexed = this.#nodes.get(node) ?? this.#add(node);
     const before = indexed.load;
     const load = createLoad(node);
     addLoad(load, node);
     if (inFlight !== null) addLoad(load, inFlight);
+
     let gain: ReturnType<NodeIndex['update']> = 'nothing';
     const hasChanged = indexed.revision !== node.revision;
     if (force || hasChanged || indexed.isClosed !== isClosed || hasReleased(before, load))
       gain = 'anything';
     else if (indexed.kept !== node.kept) gain = 'anything';
-    // Beside kept room, the slots that were free before do not tell which tasks were blocked.
+    // If the node keeps room for replicas, some of its free slots were not available to other
+    // tasks. Their number then does not tell which tasks were blocked.
     else if (load.used.slots < before.used.slots) gain = node.kept === null ? 'slots' : 'anything';
     else if (load.used.slots === before.used.slots && !hasReleased(load, before)) return gain;
+
     if (hasChanged) this.version++;
     if (gain !== 'nothing') indexed.openedAt = ++this.clock;
     indexed.load = load;
@@ -173,8 +196,10 @@ export class NodeIndex {
       cpuMillis === 0 && memoryMiB === 0
         ? full
         : withResources(full, { cpuMillis: 0, memoryMiB: 0, slots });
+
     if (this.#latest !== null && sameRequirements(this.#latest.requirements, requirements))
       return this.#latest;
+
     const key = requirementsKey(requirements);
     if (this.#scopes.size >= MAX_CACHED_SCOPES) this.#scopes.clear();
     this.#latest = this.#scopes.get(key) ?? {
@@ -189,7 +214,7 @@ export class NodeIndex {
     return this.#latest;
   }
 
-  /** Whether a quarantine keeps such a task off the node. It never delays a service. */
+  /** Whether a quarantine keeps such a task off the node. A quarantine never delays a service. */
   isQuarantinedFor(node: NodeEntry, { options }: Requirements): boolean {
     return this.#quarantined.size > 0 && this.#quarantined.has(node) && isJob(options);
   }
@@ -211,6 +236,7 @@ export class NodeIndex {
     const { requirements } = query;
     const packs = isPacked(requirements);
     if (packs) this.packing.refresh(this.#groups, this.version);
+
     const { groups, pinned } = this.#resolve(query.scope);
     let best: IndexedNode | null = null;
     for (let i = 0; i < groups.length + pinned.length; i++) {
@@ -222,6 +248,7 @@ export class NodeIndex {
       if (found === null) continue;
       if (packs && this.packing.strands(found, requirements))
         found = this.#findUnstranded(root, query) ?? found;
+
       if (
         best === null ||
         (packs
@@ -233,29 +260,35 @@ export class NodeIndex {
     return best;
   }
 
-  /** Nodes that could run the task once they are empty: the `max` emptiest of each group. */
+  /**
+   * Finds nodes that could run the task if they were empty. Returns at most `max` nodes of each
+   * group, the emptiest first.
+   */
   findFeasible({ scope, requirements, accepts }: NodeQuery, max: number): IndexedNode[] {
     const { groups, pinned } = this.#resolve(scope);
     const byDevices = requirements.options.devices !== NO_DEVICES;
     const { cpuMillis, memoryMiB, slots } = requirements.options.resources;
     const found: IndexedNode[] = [];
+
     const visit = (branch: NodeBranch | null, limit: number): void => {
       if (branch === null || found.length >= limit) return;
       this.visits++;
       const { max: top, item, left, right } = branch;
       if (cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS])
         return;
+
       visit(byDevices ? right : left, limit);
       if (found.length >= limit) return;
       if (canEverFit(item.node, requirements) && (accepts?.(item.node) ?? true)) found.push(item);
       visit(byDevices ? left : right, limit);
     };
+
     for (const group of groups) visit(rootOf(group, byDevices), found.length + max);
     for (const branch of pinned) visit(branch, Number.POSITIVE_INFINITY);
     return found;
   }
 
-  /** Whether any node could run such a task once it is empty. */
+  /** Whether any node could run such a task if that node were empty. */
   isFeasible(scope: Scope, requirements: Requirements): boolean {
     return this.findFeasible({ scope, requirements, since: 0, accepts: null }, 1).length > 0;
   }
@@ -267,6 +300,7 @@ export class NodeIndex {
   shareNode(a: Scope, b: Scope): boolean {
     // Resolving one scope can split the groups, which outdates the other scope.
     for (const scope of [a, b, a]) this.#resolve(scope);
+
     a.shares ??= new WeakMap();
     let isShared = a.shares.get(b);
     if (isShared === undefined) {
@@ -314,6 +348,7 @@ export class NodeIndex {
       free[MEMORY] < resources.memoryMiB
     )
       return false;
+
     if (devices !== NO_DEVICES)
       for (let i = 0; i < kinds.length; i++)
         if ((free[FIRST_KIND + i] as number) < (devices[kinds[i] as string] ?? 0)) return false;
@@ -322,32 +357,38 @@ export class NodeIndex {
 
   #resolve(scope: Scope): Scope {
     if (scope.version === this.version) return scope;
+
     const { requirements } = scope;
     const { constraints, devices, pinnedNodeId } = requirements.options;
     const { labels } = this.#state;
     for (const { label } of constraints)
       if (labels.has(label) && label !== NODE_ID_LABEL) this.#groupBy(label);
+
     const isExact = ({ label, operator }: Constraint): boolean =>
       (label !== NODE_ID_LABEL && this.#labels.get(label) !== 'presence') ||
       operator === 'exists' ||
       operator === 'notExists';
     const inexact = constraints.filter((constraint) => !isExact(constraint));
+
     const [volume] = requirements.options.volumes;
     const nodeId = volume
       ? (this.#state.volumes.byName.get(volume.name)?.nodeId ?? NO_NODE)
       : pinnedNodeId;
     const selector =
       nodeId === null ? narrowestSelector(labels, inexact, null) : selectNode(labels, nodeId);
+
     scope.version = this.version;
     scope.groups = [];
     scope.pinned = [];
     scope.shares = null;
+
     if (selector !== null && selector.size <= MAX_PINNED_NODES) {
       scope.pinned = findNodes(labels, selector)
         .flatMap((node) => this.#nodes.get(node) ?? [])
         .map((indexed) => new Branch(indexed, indexed.values, indexed.values));
       return scope;
     }
+
     const options = { ...requirements.options, constraints: constraints.filter(isExact) };
     const exact = { run: requirements.run, options };
     scope.groups = [...this.#groups.values()].filter(
@@ -364,6 +405,7 @@ export class NodeIndex {
     const by = values > MAX_GROUPING_VALUES ? 'presence' : 'value';
     const current = this.#labels.get(label);
     if (current === by || current === 'presence') return;
+
     this.#labels.set(label, by);
     this.#groups.clear();
     for (const indexed of this.#nodes.values()) this.#groupOf(indexed.node).add(indexed);
@@ -374,6 +416,7 @@ export class NodeIndex {
     const labels: Record<string, string> = {};
     for (const [label, value] of Object.entries(node.labels))
       if (this.#labels.has(label)) labels[label] = this.#labels.get(label) === 'value' ? value : '';
+
     const key = JSON.stringify({
       ...pickFields(NODE_SPEC, node),
       queues: node.queues,
@@ -384,6 +427,7 @@ export class NodeIndex {
       metrics: null,
       volumes: null,
     });
+
     const group = this.#groups.get(key) ?? new NodeGroup(key, { ...node, labels });
     this.#groups.set(key, group);
     return group;
@@ -391,6 +435,7 @@ export class NodeIndex {
 
   #add(node: NodeEntry): IndexedNode {
     for (const label in node.labels) if (this.#labels.has(label)) this.#groupBy(label);
+
     const indexed: IndexedNode = {
       node,
       session: node.session,
@@ -404,6 +449,7 @@ export class NodeIndex {
       isClosed: true,
       isReserved: false,
     };
+
     this.#nodes.set(node, indexed);
     indexed.group.add(indexed);
     return indexed;
@@ -420,7 +466,10 @@ export class NodeIndex {
 const rootOf = (group: NodeGroup, fullestFirst: boolean): NodeBranch | null =>
   (fullestFirst ? group.fullestFirst : group.emptiestFirst).root;
 
-/** A copy that keeps no task or input alive. */
+/**
+ * Copies the requirements with other resources. The copy has no reference to the task or its input,
+ * so it does not keep them in memory.
+ */
 export const withResources = (
   task: Requirements,
   resources: Requirements['options']['resources'],

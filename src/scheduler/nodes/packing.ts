@@ -38,7 +38,9 @@ const isSized = (task: Requirements): boolean =>
   task.options.resources.memoryMiB > 0 ||
   task.options.devices !== NO_DEVICES;
 
-/** Such a task never reserves a node. */
+/**
+ * Whether the task needs one slot and no CPU, memory or device. Such a task never reserves a node.
+ */
 export const takesOneSlot = (requirements: Requirements): boolean =>
   requirements.options.resources.slots === 1 && !isSized(requirements);
 
@@ -51,11 +53,20 @@ type Amounts = NodeGroup['free'];
 const RESOURCES = ['cpuMillis', 'memoryMiB', 'slots', 'devices'] as const;
 const createAmounts = (): Amounts => ({ cpuMillis: 0, memoryMiB: 0, slots: 0, devices: 0 });
 
-/** A free device should keep this share of the CPU and memory that tasks ask for with one. */
+/**
+ * For each free device, a node should keep free this share of the CPU and memory that tasks usually
+ * request per device.
+ */
 const GUARD_SHARE = 2 / 3;
-/** Free CPU and memory are balanced while they fit numbers of tasks within this factor. */
+/**
+ * A node's free CPU and free memory count as balanced if the numbers of usual tasks that each could
+ * serve differ by at most this factor. For example, CPU for 4 tasks and memory for 6 are balanced.
+ */
 const MAX_IMBALANCE = 1.5;
-/** Each task makes earlier ones count this much less: about the last 2,000 matter. */
+/**
+ * With each new task, the weight of earlier tasks is multiplied by this factor. As a result, about
+ * the last 2,000 tasks matter.
+ */
 const DECAY = 0.9995;
 /** Scarcity is computed again after this many starts. */
 const REFRESH_STARTS = 16;
@@ -63,9 +74,9 @@ const MAX_TRACKED_SCOPES = 128;
 
 export class Packing<Scope> {
   readonly #groupsOf: (scope: Scope) => readonly NodeGroup[];
-  /** The least recently used first. */
+  /** The recent demand of each scope, with the least recently used scope first. */
   readonly #demand = new Map<Scope, Amounts>();
-  /** The sums over started tasks with devices. */
+  /** The decaying sums of the resources of the started tasks that use devices. */
   readonly #withDevices = createAmounts();
   /** The mean request of started tasks with CPU or memory, but no devices. */
   readonly #usual = { cpuMillis: 0, memoryMiB: 0, weight: 0 };
@@ -79,6 +90,7 @@ export class Packing<Scope> {
   /** Called when `count` such tasks arrive. */
   recordDemand(scope: Scope, requirements: Requirements, count: number): void {
     if (!isSized(requirements) && requirements.options.constraints.length === 0) return;
+
     const demand = this.#demand.get(scope) ?? createAmounts();
     if (!this.#demand.delete(scope)) this.#version = -1;
     this.#demand.set(scope, demand);
@@ -101,9 +113,14 @@ export class Packing<Scope> {
     }
   }
 
-  /** A group's scarcity is the sum, over all demand that it can serve, of demand per free supply. */
+  /**
+   * Computes the scarcity of all node groups again, if that is due. The pressure of a scope is its
+   * demand divided by its free supply, and a group's scarcity is the sum of the pressures of all
+   * scopes that the group can serve.
+   */
   refresh(all: ReadonlyMap<string, NodeGroup>, version: number): void {
     if (this.#version === version && this.#starts < REFRESH_STARTS) return;
+
     for (const group of all.values()) group.scarcity = 0;
     for (const [scope, demand] of this.#demand) {
       const groups = this.#groupsOf(scope);
@@ -116,6 +133,7 @@ export class Packing<Scope> {
       for (const group of groups) group.scarcity += pressure;
       scale(demand, DECAY ** this.#starts);
     }
+
     this.#starts = 0;
     this.#version = version;
   }
@@ -137,13 +155,15 @@ export class Packing<Scope> {
     if (group.kinds.length > 0) return this.strandsDevices(values, requirements);
     const { cpuMillis, memoryMiB } = this.#usual;
     if (cpuMillis < 1 || memoryMiB < 1) return false;
+
     // All four are in units of the usual task.
     const cpu = requirements.options.resources.cpuMillis / cpuMillis;
     const memory = requirements.options.resources.memoryMiB / memoryMiB;
     const cpuLeft = values[CPU] / cpuMillis - cpu;
     const memoryLeft = values[MEMORY] / memoryMiB - memory;
     const outlasts = (a: number, b: number): boolean => a > MAX_IMBALANCE * b + 0.5;
-    // A task of about the usual shape makes nothing worse.
+
+    // A task with about the usual ratio of CPU to memory does not make the imbalance worse.
     if (Math.abs(cpu - memory) <= 0.05 * (cpu + memory)) return false;
     return cpu > memory ? outlasts(memoryLeft, cpuLeft) : outlasts(cpuLeft, memoryLeft);
   }

@@ -1,3 +1,16 @@
+/*
+ * Chooses the nodes of new volumes. Suppose that a job or a service writes to a volume that does
+ * not exist yet. Once the volume is created, this *writer* can run only on the volume's node, so
+ * that node must be chosen with the writer's needs in mind.
+ *
+ * - For a service, this file chooses the node. If several nodes are suitable but none has room yet,
+ *   the service first gets a place, and the volume is created when there is room.
+ * - For a job with a choice of nodes, the scheduler chooses, so that the job waits for its turn
+ *   like any other task (first-writers.ts).
+ *
+ * Reasons: docs/decisions/services.md#places.
+ */
+
 import { needsOnlyRoom } from '../../cluster/queries/preemption.js';
 import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import { findCopy, hasForeign, mounts } from '../../cluster/queries/volumes.js';
@@ -25,9 +38,9 @@ type Context = Pick<ServiceContext, 'state' | 'nowMs' | 'isConnected'> & {
   readonly preemptions: Preemptions;
 };
 
-/** A volume that its worker has not created by then is tried on another node. */
+/** If a worker has not created a volume within this time, the volume is tried on another node. */
 const CREATE_TIMEOUT_MS = 10_000;
-/** Each looks at every node. */
+/** The demands per pass are limited, because each demand needs a look at every node. */
 const MAX_DEMANDS_PER_PASS = 16;
 
 type VolumeCommand = CommandOf<'createVolume'> | CommandOf<'reconcileService'>;
@@ -39,22 +52,26 @@ interface Demand {
 }
 
 /**
- * Chooses the node for new volumes, or lets the scheduler choose it for a job.
- * A task is placed only when its volumes exist,
- * so a creation that fails has cost no data. `pass` counts the calls, so that writers take turns.
+ * Chooses the nodes for new volumes, or lets the scheduler choose the node if the writer is a job.
+ * A task is placed only when its volumes exist, so no data is lost if a creation fails. `pass`
+ * counts the calls of this function, so that writers take turns.
  */
 export function planVolumes(context: Context, pass: number): VolumeCommand[] {
   const { state, firstWriters } = context;
   const demands = state.settings.autoCreateVolumes ? listDemands(state) : [];
   const open = demands.filter(({ needed }) => listNew(context, needed).length > 0);
+
   const commands = planTurns(context, demands);
   if (commands.length > 0) return commands;
+
   for (const demand of selectDemands(firstWriters, open, pass)) {
     const { needed, service } = demand;
     const writer = needed as SchedulingClass;
-    // No more volumes could be created, and each writer costs the scheduler time in every pass.
+    // Limit the number of waiting writers. No more volumes than this could be created anyway, and
+    // each writer costs the scheduler time in every pass.
     const { waiting } = firstWriters;
     if (service === undefined && waiting.size >= MAX_VOLUMES && !waiting.has(writer)) continue;
+
     const names = listNew(context, needed);
     const nodes = narrowByPreemption(context, demand, rankNodes(context, demand, names, demands));
     if (service !== undefined) commands.push(...planService(state, needed, service, names, nodes));
@@ -73,22 +90,31 @@ export function planVolumes(context: Context, pass: number): VolumeCommand[] {
   return commands;
 }
 
-/** A writer can preempt only where its volumes are. So if it will have to, its victims decide. */
+/**
+ * A writer can preempt other jobs only on the node that has its volumes. So if the writer will have
+ * to preempt, this narrows `nodes` to the node with the best victims.
+ */
 function narrowByPreemption(context: Context, demand: Demand, nodes: NodeEntry[]): NodeEntry[] {
   const { state, nowMs, firstWriters, preemptions } = context;
   const writer = demand.needed as SchedulingClass;
   if (nodes.length < 2 || state.preemptible.size === 0 || firstWriters.turns.has(writer))
     return nodes;
-  // One at a time, or many writers would count on the same victim.
+
+  // Do this for only one new volume at a time. Otherwise many writers would count on the same
+  // victim.
   for (const volume of state.volumes.byName.values())
     if (volume.state === 'creating' && !isLate(volume, nowMs)) return nodes;
+
   const job = demand.service ? null : (firstWaiting(writer) as TaskEntry | null);
   if (!demand.service && (job === null || !needsOnlyRoom(state, job, nowMs))) return nodes;
   const node = preemptions.findNode(withoutVolumes(job ?? demand.needed), nodes, nowMs);
   return node === null ? nodes : [node];
 }
 
-/** The demands whose turn it is, and the oldest jobs that the scheduler does not know yet. */
+/**
+ * Selects the demands for this pass: the next demands in a rotation, and the oldest jobs that are
+ * not yet listed as first writers.
+ */
 function selectDemands({ waiting }: FirstWriters, open: readonly Demand[], pass: number) {
   const start = (pass * MAX_DEMANDS_PER_PASS) % open.length;
   const rotated = [...open.slice(start), ...open.slice(0, start)];
@@ -98,7 +124,10 @@ function selectDemands({ waiting }: FirstWriters, open: readonly Demand[], pass:
   return new Set([rotated, unknown].flatMap((each) => each.slice(0, MAX_DEMANDS_PER_PASS)));
 }
 
-/** The volumes that a writer must create, also after a worker has failed to. */
+/**
+ * Lists the volumes that must be created for a writer, including volumes that a worker has failed
+ * to create in time.
+ */
 function listNew({ state, nowMs }: Context, { options }: Requirements): string[] {
   const { byName } = state.volumes;
   const isNew = (name: string): boolean => {
@@ -107,6 +136,7 @@ function listNew({ state, nowMs }: Context, { options }: Requirements): string[]
     if (volume === undefined) return byName.size < MAX_VOLUMES;
     return volume.state === 'creating' && !volume.isPinned && isLate(volume, nowMs);
   };
+
   return options.volumes.flatMap(({ name, readOnly }) => (!readOnly && isNew(name) ? name : []));
 }
 
@@ -116,7 +146,10 @@ const isLate = ({ createdAt }: Volume, nowMs: number): boolean =>
 const toCreate = (names: readonly string[], nodeId: NodeId): VolumeCommand[] =>
   names.map((id) => ({ type: 'createVolume', id, nodeId, isPinned: false }));
 
-/** Creates the volumes of the jobs that have had their turn, and forgets those that wait no more. */
+/**
+ * Creates the volumes of the jobs to which the scheduler has given their turn, and forgets the
+ * writers that are no longer waiting.
+ */
 function planTurns(context: Context, demands: readonly Demand[]): VolumeCommand[] {
   const { state, firstWriters } = context;
   const commands: VolumeCommand[] = [];
@@ -127,6 +160,7 @@ function planTurns(context: Context, demands: readonly Demand[]): VolumeCommand[
       const volume = state.volumes.byName.get(name);
       return volume !== undefined && !isLate(volume, context.nowMs) && volume.nodeId === node?.id;
     });
+
     const isDue = needed.placeable > 0 && state.settings.autoCreateVolumes;
     if (!isDue || (names.length === 0 && !isUnderWay)) firstWriters.delete(needed);
     else if (node !== undefined && names.length > 0 && commands.length < MAX_DEMANDS_PER_PASS) {
@@ -140,7 +174,10 @@ function planTurns(context: Context, demands: readonly Demand[]): VolumeCommand[
   return commands;
 }
 
-/** A volume binds its writer. So with a choice of nodes, it waits for the first that has room. */
+/**
+ * Plans the new volumes of a service. A volume ties the service to its node. So if the service has
+ * a choice of nodes, the volumes are not created until one of those nodes has room.
+ */
 function planService(
   state: ClusterState,
   needed: Requirements,
@@ -150,12 +187,15 @@ function planService(
 ): VolumeCommand[] {
   const [node] = nodes;
   if (node === undefined) return [];
+
   const nodeId = node.id;
   const create = toCreate(names, nodeId);
   const isDecided = nodes.length === 1 || hasRoom(state, node, withoutVolumes(needed), service);
+
   const { id, revision, replicas, places = [] } = service;
   const change = { ...NO_CHANGE, newPlaces: [nodeId] };
   const place = { type: 'reconcileService', id, revision, change } as const;
+
   const hasPlace = state.services.placesOn(nodeId).has(id);
   // A service that has a place or a volume on another node would not get a place here.
   const canWait =
@@ -167,7 +207,7 @@ function planService(
 const withoutVolumes = ({ run, options }: Requirements): TaskSpec =>
   withOptions(createSpec('' as TaskId, run as StoredRun), { ...options, volumes: NO_VOLUMES });
 
-/** Whether the writer fits on the node now, or can have the room of its service there. */
+/** Whether the writer fits on the node now, or can use room that its service already has there. */
 function hasRoom(state: ClusterState, node: NodeEntry, spec: TaskSpec, service?: Service): boolean {
   const place = service && state.services.placesOn(node.id).get(service.id);
   if (place && (!place.awaited || sumInstances(node).has(service.id))) return true;
@@ -182,6 +222,7 @@ function listDemands({ services, queues }: ClusterState): Demand[] {
     if (volumesOf(version.template.task).length > 0 && !service.isRemoving && hasWork)
       demands.push({ needed: toInstanceSpec(service, version), service });
   }
+
   for (const needed of queues.volumeClasses)
     if (needed.options.kind === 'job' && needed.placeable > 0) demands.push({ needed });
   return demands;
@@ -198,7 +239,9 @@ function rankNodes(
   const others = needed.options.volumes.filter(({ name }) => !names.includes(name));
   const dataNodeIds = service ? getDataNodeIds(service, getVersion(service)) : [];
   const rest = withoutVolumes(needed);
-  // The volume binds its writer to the node, so services that will start there count too.
+
+  // The volume will tie its writer to the node. So a node's load must include the other services
+  // that have a volume there, but have not started yet.
   const starting = demands.filter((each) => {
     if (each.service === undefined || each.service === service) return false;
     if (each.service.places?.length) return false;
@@ -212,6 +255,7 @@ function rankNodes(
         addUsage(load, other, 1);
     return load;
   };
+
   const canKeep = (node: NodeEntry, name: string): boolean =>
     getHome(name) !== node.id &&
     inScope(node.queues, name) &&
@@ -225,17 +269,22 @@ function rankNodes(
       (dataNodeIds[0] ?? node.id) === node.id &&
       canPlace(node, rest, getLoad(node)),
   );
+
   const counts = new Map<NodeId, number>();
   const count = ({ id }: { readonly id: NodeId }): number => counts.get(id) ?? 0;
   for (const { nodeId: id } of state.volumes.byName.values()) counts.set(id, count({ id }) + 1);
   const rank = (node: NodeEntry): number =>
     2 * Number(!hasRoom(state, node, rest, service)) +
     Number(!state.services.placesOn(node.id).has(service?.id ?? ''));
-  // A nearly full disk is the last resort, so a better node is awaited while it reconnects.
+
+  // A node with a nearly full disk is the last resort. If a better node is merely reconnecting, the
+  // writer waits for that node.
   const getDisk = ({ id }: NodeEntry) => usage.get(id)?.disks.volumes;
   const roomy = nodes.filter((node) => !isLow(getDisk(node)));
   const free = (node: NodeEntry): number => (roomy.length > 0 ? 0 : (getDisk(node)?.freeMiB ?? 0));
-  // A worker registers again for each new volume, so the nodes of a job must outlast that.
+
+  // A worker registers again after each new volume, and is briefly disconnected. A job's list of
+  // nodes must outlast that, so only a service leaves out disconnected nodes.
   return (roomy.length > 0 ? roomy : nodes)
     .filter(({ id }) => service === undefined || isConnected(id))
     .sort(

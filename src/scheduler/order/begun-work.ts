@@ -5,15 +5,22 @@ import { FIRST_PLACE, placeOf, type Task } from '../../model/model.js';
 /** These limit the search for one suspension. */
 const MAX_LISTS = 128;
 const MAX_TASKS_PER_LIST = 32;
-/** The share of its way to the end of the queue that a task moves if the search gives up. */
+/**
+ * If the search gives up, the task moves back by this share of its distance to the end of the
+ * queue.
+ */
 const BLIND_SHARE = 1 / 16;
 
 /**
- * The place of a task after the wait that it begins now: just behind the next due task of its
- * queue, group and priority that has not begun, or else behind those that have. So begun work stays
- * ahead of the backlog, and yet each round of the tasks that poll lets one other task start.
+ * Returns the place in its queue that a task will have after the wait that it is beginning now. The
+ * task goes just behind the next due task of the same queue, group and priority that has not begun
+ * yet. If there is no such task, it goes behind the tasks that have begun.
+ *
+ * As a result, begun work stays ahead of the backlog. But tasks that poll in a loop cannot starve
+ * the backlog, because each round of their polls lets one new task start.
+ *
  * `lastSeq` is the cluster's queuedSeq. The leader puts the result in the log, because the indexes
- * that this reads may differ between replicas.
+ * that this function reads may differ between replicas.
  */
 export function findNextPlace(task: TaskEntry, lastSeq: number): number {
   const place = task.status.begunPlace || FIRST_PLACE;
@@ -22,6 +29,7 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
   let lastBegun = place + 1;
   let hasGivenUp = false;
   let lists = 0;
+
   for (const due of listRivals(task)) {
     let visits = 0;
     for (const other of due) {
@@ -31,10 +39,12 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
       else if (isBehind) lastBegun = Math.max(lastBegun, placeOf(other));
       if (isNext || other.options.priority < priority || ++visits === MAX_TASKS_PER_LIST) break;
     }
+
     lists++;
     hasGivenUp ||= visits === MAX_TASKS_PER_LIST || lists === MAX_LISTS;
     if (lists === MAX_LISTS) break;
   }
+
   if (places.length === 0)
     places.push(lastBegun + (hasGivenUp ? (lastSeq - place) * BLIND_SHARE : 0));
   return Math.floor(Math.min(...places)) + FIRST_PLACE;

@@ -11,11 +11,11 @@ import type { TaskOrder } from './order.js';
 interface BucketSearch {
   readonly bucket: Bucket;
   /**
-   * Whether one of its classes has found no node. Until then, classes that do not fit now are
-   * offered too, because they may reserve a node.
+   * Whether one of the bucket's classes has failed to find a node. Until then, even classes that do
+   * not fit now are offered to the order, because they may reserve a node.
    */
   isBlocked: boolean;
-  /** How many of its candidates have not been examined yet. */
+  /** How many of the bucket's candidates have not been examined yet. */
   unread: number;
   readonly offered: SchedulingClass[];
 }
@@ -34,8 +34,9 @@ const BUCKETS_PER_BUDGET = 10;
 const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.rank, b.rank);
 
 /**
- * Gives a TaskOrder only the classes that could have its next task: a best-first search, which
- * parks a whole subtree if its smallest request fits nowhere.
+ * Gives a TaskOrder only the classes that could contain the order's next task. The feed runs a
+ * best-first search through the buckets (class-index.ts), and parks a whole subtree if even the
+ * subtree's smallest request fits nowhere.
  */
 export class ClassFeed {
   /** How many classes, subtrees and tasks this pass has parked. Later passes keep that progress. */
@@ -46,7 +47,10 @@ export class ClassFeed {
   readonly #nodes: NodeIndex;
   readonly #reservations: Reservations;
   readonly #searches = new Map<Bucket, BucketSearch>();
-  /** By queue: the candidates for tasks without a group, and for those with one. */
+  /**
+   * Two heaps of candidates for each queue: the first for tasks without a group, and the second for
+   * tasks with a group.
+   */
   readonly #candidates = new Map<string, readonly [Heap<Candidate>, Heap<Candidate>]>();
   readonly #budget: number;
   #counted = 0;
@@ -63,7 +67,10 @@ export class ClassFeed {
     return this.parked > this.#budget + this.#searches.size;
   }
 
-  /** Returns false if the pass has the bucket already, or is full. Call `fill` afterwards. */
+  /**
+   * Adds a bucket to the pass. Returns false if the pass has the bucket already, or cannot take
+   * more buckets. Call `fill` afterwards.
+   */
   include(bucket: Bucket): boolean {
     if (this.#searches.has(bucket)) return false;
     // Buckets of a queue that keeps a start for a reservation do not count towards the limit: they
@@ -72,6 +79,7 @@ export class ClassFeed {
       this.hasLeftOut = true;
       return false;
     }
+
     const search: BucketSearch = { bucket, isBlocked: false, unread: 0, offered: [] };
     this.#searches.set(bucket, search);
     if (!this.#candidates.has(bucket.queue))
@@ -86,6 +94,7 @@ export class ClassFeed {
       for (let next = heap.first; next !== undefined && !this.isOverBudget; next = heap.first) {
         const { search, branch, isSubtree, rank } = next;
         if (!this.#order.wouldLead(queue, rank, search.bucket.isGrouped)) break;
+
         heap.remove();
         search.unread--;
         if (!this.#mayStart(next)) continue;
@@ -124,6 +133,7 @@ export class ClassFeed {
     const { scope, tree } = search.bucket;
     // PERF: most buckets have one class, and the pass checks that anyway.
     if (branch === tree.root && isLeaf(branch)) return true;
+
     const least = isSubtree ? branch.max : branch.values;
     const requirements = withResources(scope.requirements, {
       cpuMillis: -least[0] | 0,
@@ -131,6 +141,7 @@ export class ClassFeed {
       slots: scope.requirements.options.resources.slots,
     });
     if (!search.isBlocked) return this.#nodes.isFeasible(scope, requirements);
+
     const query = { scope, requirements, since: parkedAt(least), accepts: null };
     if (this.#nodes.findBest(query) !== null) return true;
     this.#park(branch, isSubtree);

@@ -54,17 +54,22 @@ export interface Bucket {
   readonly isGrouped: boolean;
   readonly scope: Scope;
   readonly tree: MaxTree<ClassBranch['item'], ClassValues>;
-  /** Keys (IndexedNode.keys) of which every node that this bucket could use has at least one. */
+  /** Every node that this bucket could use has at least one of these keys (IndexedNode.keys). */
   readonly wakeKeys: readonly string[];
 }
 
 export interface IndexedClass {
   readonly scope: Scope;
-  /** For its tasks without a group, and for those with one. */
+  /**
+   * The branch for the class's tasks without a group, and the branch for its tasks with a group.
+   */
   readonly branches: [ClassBranch | null, ClassBranch | null];
-  /** How many tasks waited when it was last read. */
+  /** How many tasks were waiting when the class was last read. */
   placeable: number;
-  /** Valid while NodeIndex.version is `checkedAt`. */
+  /**
+   * Whether any node could run the class. This cached value is valid while NodeIndex.version equals
+   * `checkedAt`.
+   */
   isFeasible: boolean;
   checkedAt: number;
 }
@@ -87,7 +92,7 @@ export const parkedAt = (values: ClassValues): number => -values[PARKED_AT];
 
 /** The classes with due tasks. */
 export class ClassIndex {
-  /** By queue. */
+  /** The buckets that are awake, by the name of their queue. */
   readonly awake = new Map<string, Set<Bucket>>();
   /** Like `awake`, for the queues that a limit or pause holds back. */
   readonly #held = new Map<string, Set<Bucket>>();
@@ -98,9 +103,15 @@ export class ClassIndex {
   readonly #classes = new Map<SchedulingClass, IndexedClass>();
   readonly #buckets = new StickyMap<string, Bucket>();
   readonly #byWakeKey = new Map<string, Set<Bucket>>();
-  /** Buckets for which no node was suitable at a NodeIndex.version; the oldest first. */
+  /**
+   * The buckets for which no node was suitable, each with the NodeIndex.version of that check. The
+   * oldest check comes first.
+   */
   readonly #unmatched = new Map<Bucket, number>();
-  /** Sets of buckets to wake, each with a slot count. Only buckets that need more are woken. */
+  /**
+   * Sets of buckets to wake, each with the number of slots that were already free on the opened
+   * nodes. Only the buckets whose tasks need more slots than that are woken.
+   */
   readonly #toWake = new Map<Set<Bucket>, number>();
 
   constructor(state: ClusterState, nodes: NodeIndex) {
@@ -112,7 +123,7 @@ export class ClassIndex {
     return this.#classes.get(schedulingClass);
   }
 
-  /** Reads a class again. Returns whether it is new. */
+  /** Reads a class again after it has changed. Returns whether the class is new to the index. */
   update(schedulingClass: SchedulingClass, hasReservations: boolean): boolean {
     const { placeable, openLanes } = schedulingClass;
     const known = this.#classes.get(schedulingClass);
@@ -121,6 +132,7 @@ export class ClassIndex {
       this.#classes.delete(schedulingClass);
       return false;
     }
+
     const indexed = known ?? {
       scope: this.#nodes.scopeOf(schedulingClass),
       branches: [null, null],
@@ -129,21 +141,25 @@ export class ClassIndex {
       checkedAt: -1,
     };
     this.#classes.set(schedulingClass, indexed);
+
     const arrived = placeable - indexed.placeable;
     if (arrived > 0) this.#nodes.packing.recordDemand(indexed.scope, schedulingClass, arrived);
     indexed.placeable = placeable;
+
     const task = firstUngrouped(schedulingClass);
     const lane = openLanes.first ?? null;
     const ranks: (TurnRank | null)[] = [
       task && { priority: task.options.priority, turn: 0, queuedSeq: placeOf(task) },
       lane && { priority: lane.priority, turn: lane.turn, queuedSeq: lane.queuedSeq },
     ];
+
     ranks.forEach((rank, i) => {
       if (rank === null && indexed.branches[i] === null) return;
       const branch = indexed.branches[i] ?? this.#insert(schedulingClass, indexed.scope, i === 1);
       indexed.branches[i] = branch;
       branch.rank = rank;
       refresh(branch);
+
       // PERF: a backlog of one-slot tasks changes in every batch, but that cannot make it fit, so
       // its bucket stays asleep while no node has gained capacity.
       const isStillParked = parkedAt(branch.values) === this.#nodes.clock && !hasReservations;
@@ -167,7 +183,10 @@ export class ClassIndex {
     }
   }
 
-  /** Wakes the buckets of opened nodes. Returns false if over `max` unmatched ones need a check. */
+  /**
+   * Wakes the buckets that may use the nodes that have gained capacity, and checks up to `max`
+   * unmatched buckets again. Returns false if more unmatched buckets still need a check.
+   */
   wakeOpened(max: number): boolean {
     if (this.#toWake.size > 0) {
       for (const [buckets, slots] of this.#toWake)
@@ -175,6 +194,7 @@ export class ClassIndex {
           if (bucket.scope.requirements.options.resources.slots > slots) this.wake(bucket);
       this.#toWake.clear();
     }
+
     let checked = 0;
     for (const [bucket, version] of this.#unmatched) {
       if (version === this.#nodes.version) break;
@@ -215,6 +235,7 @@ export class ClassIndex {
   #insert(schedulingClass: SchedulingClass, scope: Scope, isGrouped: boolean): ClassBranch {
     const { queueEntry, run } = schedulingClass;
     const { constraints, resources, pinnedNodeId } = schedulingClass.options;
+
     const key = isGrouped ? ` ${scope.key}` : scope.key;
     let bucket = this.#buckets.get(key);
     if (bucket === undefined) {
@@ -235,6 +256,7 @@ export class ClassIndex {
       this.#maxSlots = Math.max(this.#maxSlots, resources.slots);
       this.#match(bucket);
     }
+
     const values: ClassValues = [-resources.cpuMillis, -resources.memoryMiB, -0];
     const branch = new Branch({ schedulingClass, bucket }, values);
     bucket.tree.insert(branch);
@@ -249,6 +271,7 @@ export class ClassIndex {
       this.wake(bucket);
       return;
     }
+
     this.sleep(bucket);
     deleteFrom(this.#held, bucket.queue, bucket);
     this.#buckets.delete(bucket.key);

@@ -87,7 +87,10 @@ interface Stream extends NextTask {
   readonly rest: Iterator<WaitingTask, unknown>;
 }
 
-/** The open lanes of a class that are not streams yet. None ranks before `lane`. */
+/**
+ * Goes through the open lanes of a class that have not been turned into streams yet. `lane` is the
+ * first of those lanes by rank.
+ */
 interface LaneCursor {
   lane: Lane;
   readonly rest: Iterator<Lane, void>;
@@ -95,7 +98,7 @@ interface LaneCursor {
 
 /** A group or queue during the pass. Its rank has the priority and age of its next task. */
 interface Contender extends TurnRank {
-  /** How many more starts its limits allow. */
+  /** How many more starts the limits of the group or queue allow. */
   allowed: number;
   heapIndex: number;
 }
@@ -112,13 +115,16 @@ interface PassQueue extends Contender {
   readonly settings: QueueSettings;
   slots: number;
   readonly groups: Map<string, PassGroup>;
-  /** Of the groups that batches in flight change. */
+  /** The predicted turns of the groups that batches in flight change. */
   readonly turns: ReadonlyMap<string, GroupTurn>;
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
 }
 
-/** Further groups whose rate limit has just opened wait until a batch has indexed them. */
+/**
+ * An order considers at most this many groups whose rate limit has opened since the last batch.
+ * Further such groups wait until the next batch has indexed them.
+ */
 const MAX_EARLY_GROUPS = 64;
 
 const hasLimits = ({ concurrency, rateLimit, perGroup, groupLimits }: QueueSettings): boolean =>
@@ -134,7 +140,10 @@ function queueFirst(a: PassQueue, b: PassQueue): boolean {
   return lead === 0 ? ranksFirst(a, b) : lead < 0;
 }
 
-/** PERF: O(classes added + tasks in flight + log n for each task), whatever is held back. */
+/**
+ * PERF: the cost is O(classes added + tasks in flight + log n for each task), no matter how many
+ * tasks are held back.
+ */
 export class TaskOrder {
   readonly #state: ClusterState;
   readonly #inFlight: InFlight;
@@ -149,7 +158,10 @@ export class TaskOrder {
   readonly #prefetched: ReadonlyMap<string, number> | null;
   #turn: number;
 
-  /** `prefetched` has the number of each queue's tasks that wait on nodes, and use no slot yet. */
+  /**
+   * `prefetched` says, for each queue, how many of its tasks are waiting on nodes and use no slot
+   * yet.
+   */
   constructor(
     state: ClusterState,
     inFlight: InFlight,
@@ -171,11 +183,15 @@ export class TaskOrder {
     return this.#getQueue(queueName).allowed > 0;
   }
 
-  /** Adds the due tasks of a class, once and at any time. Returns false if it offers none. */
+  /**
+   * Adds the due tasks of a class. A class may be added at any time during a pass, and adding it
+   * again does nothing. Returns false if the call adds no tasks.
+   */
   add(schedulingClass: SchedulingClass): boolean {
     const queue = this.#getQueue(schedulingClass.queueEntry.name);
     if (queue.allowed <= 0 || this.#skipped.has(schedulingClass)) return false;
     this.#skipped.set(schedulingClass, false);
+
     const { priorityQueues, openLanes } = schedulingClass;
     const freed = this.#freed.get(schedulingClass) ?? [];
     const hasUngrouped =
@@ -186,6 +202,7 @@ export class TaskOrder {
       queue.cursors.push({ lane: rest.next().value as Lane, rest });
     }
     for (const lane of freed) this.#addLane(queue, lane);
+
     this.#rankQueue(queue);
     return hasUngrouped || openLanes.first !== undefined || freed.length > 0;
   }
@@ -195,7 +212,10 @@ export class TaskOrder {
     for (const schedulingClass of this.#freed.keys()) this.add(schedulingClass);
   }
 
-  /** Whether a task of this rank would be the queue's next. Without a group, `turn` is ignored. */
+  /**
+   * Whether a task of this rank would be the queue's next task. For a task without a group,
+   * `rank.turn` is ignored.
+   */
   wouldLead(queueName: string, rank: TurnRank, isGrouped: boolean): boolean {
     const queue = this.#getQueue(queueName);
     const next = queue.ready.first;
@@ -208,14 +228,17 @@ export class TaskOrder {
     const seen = new Set<PassGroup>();
     const isInTurn = (task: WaitingTask): boolean => {
       if (!isInOrderedGroup(this.#state.queues, task)) return true;
+
       const queue = this.#getQueue(schedulingQueueOf(task));
       const group = this.#getGroup(queue, task.own.group);
       if (seen.has(group)) return false;
       seen.add(group);
+
       if (queue.entry?.halts.has(task.own.group)) return false;
       const last = queue.entry?.groups.get(task.own.group)?.last;
       return last == null || last.id === group.succeeded;
     };
+
     for (const { requirements, tasks } of groupByRequirements(arrivals.filter(isInTurn))) {
       const queue = this.#getQueue(schedulingQueueOf(requirements));
       if (queue.allowed <= 0) continue;
@@ -230,7 +253,7 @@ export class TaskOrder {
     return this.#ready.first?.ready.first?.streams.first ?? null;
   }
 
-  /** The task was placed. */
+  /** Records that the next task was placed: charges its queue and group, and moves on. */
   take(): void {
     const queue = this.#ready.first as PassQueue;
     const group = queue.ready.first as PassGroup;
@@ -253,34 +276,41 @@ export class TaskOrder {
     return hasLimits(this.#getQueue(queueName).settings);
   }
 
-  /** Keeps one start under the limits for a task that waits for its reserved node. */
+  /**
+   * Sets aside one of the starts that the limits allow, for a task that is waiting for its reserved
+   * node.
+   */
   keepStart(spec: TaskSpec): void {
     const queue = this.#getQueue(schedulingQueueOf(spec));
     const group = this.#getGroup(queue, spec.own.group);
     const { entry } = queue;
     queue.allowed--;
     group.allowed--;
+
     // If groups compete for the queue's limit, another start in this group would use up the turn
     // that the reserved task needs.
     const hasRivals =
       entry !== undefined &&
       entry.groups.size > (spec.own.group === '' && !entry.settings.ordered ? 0 : 1);
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
+
     rankGroup(queue, group);
     this.#rankQueue(queue);
   }
 
-  /** Passes over this task alone. It uses no turn and no limit. */
+  /** Skips only the next task, without charging its queue or group for a turn or a start. */
   skipTask(): void {
     const queue = this.#ready.first as PassQueue;
     const group = queue.ready.first as PassGroup;
     const stream = group.streams.first as Stream;
+
     const next = group.allowed > 0 ? this.#nextTask(stream.rest) : null;
     if (next === null) group.streams.remove();
     else {
       stream.task = next;
       group.streams.firstChanged();
     }
+
     rankGroup(queue, group);
     this.#rankQueue(queue);
   }
@@ -328,6 +358,7 @@ export class TaskOrder {
       this.#addStream(queue, due.sorted(), schedulingClass, schedulingClass);
       return;
     }
+
     let { first } = group;
     if (first?.id === this.#getGroup(queue, group.name).succeeded)
       first = first.next as TaskEntry | null;
@@ -360,11 +391,13 @@ export class TaskOrder {
   #getQueue(name: string): PassQueue {
     let queue = this.#queues.get(name);
     if (queue !== undefined) return queue;
+
     const { queues } = this.#state;
     const entry = findQueue(queues, name);
     const settings = entry?.settings ?? QUEUE_SETTINGS;
     const change = sumChanges(this.#changes, name, null);
     const isHeld = isPaused(this.#state.paused, name) || (entry?.heldUntil ?? 0) > this.nowMs;
+
     queue = {
       priority: 0,
       turn: this.#getTurn(change) ?? (entry?.classes.size ? entry.turn : newcomerTurn(queues)),
@@ -392,7 +425,9 @@ export class TaskOrder {
       for (const lane of group.lanes.values())
         if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
     };
+
     for (const { endedGroups } of this.#changes) for (const group of endedGroups) addClosed(group);
+
     let remaining = MAX_EARLY_GROUPS;
     for (const group of throttledGroups.sorted()) {
       if (group.wakeAt > this.nowMs || remaining-- === 0) break;
@@ -404,12 +439,14 @@ export class TaskOrder {
   #getGroup(queue: PassQueue, name: string, known?: GroupEntry): PassGroup {
     let group = queue.groups.get(name);
     if (group !== undefined) return group;
+
     const own = getGroupLimits(queue.settings, name);
     const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
     const member = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
     const limits = queue.settings.ordered ? { ...own, concurrency: 1 } : own;
     const isHeld = (entry?.heldUntil ?? 0) > this.nowMs;
+
     group = {
       priority: 0,
       turn: (queue.turns.get(name) ?? member)?.turn ?? 0,

@@ -12,7 +12,10 @@ import { DEVICE_PREFIX } from '../../model/places.js';
 import type { ClusterTime } from '../../model/time.js';
 import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
 
-/** The arithmetic of a reservation. Amounts are CPU, memory, slots and the holder's device kinds. */
+/**
+ * The arithmetic of a reservation (reservations.ts). A list of *amounts* holds CPU, memory and
+ * slots, followed by a count for each kind of device that the holder needs.
+ */
 
 const amountsOf = (task: Requirements, holder: Requirements): number[] => [
   task.options.resources.cpuMillis,
@@ -32,10 +35,13 @@ const unusedAmounts = ({ node, values, load }: IndexedNode, holder: Requirements
   ),
 ];
 
-/** What is unused, and not kept for replicas that go before the holder. */
+/**
+ * The amounts that are unused on the node, and are not kept for replicas that go before the holder.
+ */
 function freeAmounts(indexed: IndexedNode, holder: Requirements): number[] {
   const unused = unusedAmounts(indexed, holder);
   if (indexed.node.kept === null) return unused;
+
   const needed = amountsOf(holder, holder);
   const devices = Object.keys(holder.options.devices).map((kind) => DEVICE_PREFIX + kind);
   return ['cpuMillis', 'memoryMiB', 'slots', ...devices].map((key, i) =>
@@ -46,7 +52,10 @@ function freeAmounts(indexed: IndexedNode, holder: Requirements): number[] {
   );
 }
 
-/** The sum, over all resources, of the share of the request that the node lacks. */
+/**
+ * Measures how far the holder is from fitting on the node, as the sum of the missing shares of all
+ * resources. If half of the requested CPU and all of the memory are missing, the result is 1.5.
+ */
 export function computeLack(indexed: IndexedNode, holder: Requirements): number {
   const free = freeAmounts(indexed, holder);
   return amountsOf(holder, holder).reduce(
@@ -56,10 +65,10 @@ export function computeLack(indexed: IndexedNode, holder: Requirements): number 
 }
 
 /**
- * Computes the claim: the resources that must stay free on the node for the holder. For each
- * resource that the holder lacks, one of the `running` tasks that use it must end, and whatever
- * that is certain to free need not be kept. So if all tasks have the holder's size, the claim is
- * zero and no reservation is needed.
+ * Computes the claim, which is the resources that must stay free on the node for the holder. For
+ * each resource that the holder lacks, one of the `running` tasks that use the resource must end.
+ * Whatever the end of such a task is certain to free does not have to be kept free now. So if all
+ * tasks have the holder's size, the claim is zero and no reservation is needed.
  */
 export function computeClaim(
   indexed: IndexedNode,
@@ -69,6 +78,7 @@ export function computeClaim(
   const needed = amountsOf(holder, holder);
   const free = freeAmounts(indexed, holder);
   const all = Array.from(running, (each) => amountsOf(each, holder));
+
   const claim = [...needed];
   needed.forEach((amount, lacking) => {
     const users = all.filter((amounts) => (amounts[lacking] as number) > 0);
@@ -106,7 +116,10 @@ export function leavesClaim(
   );
 }
 
-/** When an attempt that starts at `at` has ended at the latest; Infinity without a timeout. */
+/**
+ * The latest time at which an attempt that starts at `at` will have ended, or Infinity if the task
+ * has no timeout.
+ */
 export const latestEnd = ({ timeout, stopTimeout }: RunOptions, at: ClusterTime): ClusterTime =>
   timeout === 0 ? Number.POSITIVE_INFINITY : at + timeout + stopTimeout;
 
@@ -115,7 +128,10 @@ export function startOf({ status: { attempts } }: TaskEntry): ClusterTime {
   return attempt?.startedAt ?? attempt?.assignedAt ?? 0;
 }
 
-/** When the holder fits, if the tasks of the node end at `endOf`; 0 if it fits now. */
+/**
+ * Returns when the holder will fit on the node, assuming that each task there ends at the time that
+ * `endOf` returns. The result is 0 if the holder fits now.
+ */
 export function computeFitTime(
   { node, load: current }: IndexedNode,
   holder: Requirements,
@@ -124,6 +140,7 @@ export function computeFitTime(
   const load = createLoad();
   addLoad(load, current);
   if (canPlace(node, holder, load)) return 0;
+
   const ends = Array.from(node.assigned.values(), (task) => ({ task, at: endOf(task) }));
   for (const { task, at } of ends.sort((a, b) => a.at - b.at || 0)) {
     addUsage(load, task.schedulingClass, -1);

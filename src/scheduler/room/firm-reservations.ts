@@ -6,10 +6,10 @@ import type { TaskSpec } from '../../model/model.js';
 /** Room that no other task may use, whatever its priority or timeout. */
 export interface FirmReservation {
   /**
-   * quarantine: the whole node, for a task that must run alone (quarantine.ts).
-   * offer: what a replica needs, until its place has moved here (offers.ts).
-   * newVolume: what a job needs, until its volumes exist here (first-writers.ts).
-   * preemption: what urgent work needs, until its victims have ended (preemptions.ts).
+   * - quarantine: The whole node is reserved for a task that must run alone (quarantine.ts).
+   * - offer: A replica's room is reserved until its place has moved to this node (offers.ts).
+   * - newVolume: A job's room is reserved until its volumes exist here (first-writers.ts).
+   * - preemption: An urgent task's room is reserved until its victims have ended (preemptions.ts).
    */
   readonly reason: 'quarantine' | 'offer' | 'newVolume' | 'preemption';
   readonly node: NodeEntry;
@@ -18,7 +18,7 @@ export interface FirmReservation {
 
 const NONE: readonly FirmReservation[] = [];
 
-/** The firm reservations of all nodes. The code that makes one also ends it. */
+/** The firm reservations of all nodes. The code that adds a reservation must also release it. */
 export class FirmReservations {
   readonly #byNode = new Map<NodeEntry, readonly FirmReservation[]>();
   readonly #onChange: (node: NodeEntry) => void;
@@ -57,8 +57,9 @@ export class FirmReservations {
 }
 
 /**
- * Returns `load` with the room that these reservations of one node hold: what their holders need,
- * less what their victims still use. null is no load.
+ * Returns `load` plus the room that these reservations hold, all of which must be on one node. That
+ * room is what the holders need, minus what their victims are still using. A `load` of null stands
+ * for an empty load.
  */
 export function withReserved<Load extends NodeLoad | null>(
   load: Load,
@@ -66,6 +67,7 @@ export function withReserved<Load extends NodeLoad | null>(
 ): Load | NodeLoad {
   const [first] = reservations;
   if (first === undefined) return load;
+
   const { node } = first;
   const needed = createLoad(node);
   const urgent = new Set<string | undefined>();
@@ -76,6 +78,7 @@ export function withReserved<Load extends NodeLoad | null>(
   for (const task of urgent.size > 0 ? node.assigned.values() : [])
     if (urgent.has(getOpenPreemption(task)?.by.taskId) && task.status.stuckAt === 0)
       addUsage(needed, task, -1);
+
   const sum = copyLoad(node, load ?? NO_LOAD);
   addExcess(sum, needed);
   return sum;

@@ -6,19 +6,21 @@ import type { FirmReservation, FirmReservations } from './firm-reservations.js';
 
 /** A class of jobs that waits for its turn on any of several nodes. */
 export interface FirstWriter {
-  /** Without its volumes. */
+  /** The requirements of the class, without its volumes. */
   readonly requirements: Requirements;
-  /** The nodes that could get its volumes, the best first. */
+  /** The nodes on which the class's volumes could be created, the best node first. */
   readonly nodes: ReadonlySet<NodeEntry>;
 }
 
 /**
- * `planVolumes` lists the writers, a pass gives each a turn like any task, and `planVolumes` then
- * creates the volumes on that node. Lives in the leader's memory only.
+ * Tracks the *first writers*, which are jobs that write to volumes that do not exist yet. First,
+ * `planVolumes` lists a writer here. Then a scheduling pass gives the writer its turn like any
+ * other task, but reserves room on a node instead of starting the job. Finally, `planVolumes`
+ * creates the volumes on that node. All of this is kept only in the leader's memory.
  */
 export class FirstWriters {
   readonly waiting = new Map<SchedulingClass, FirstWriter>();
-  /** Those of them that have had their turn. */
+  /** The waiting writers that have had their turn, each with the reservation of its room. */
   readonly turns = new Map<SchedulingClass, FirmReservation>();
   readonly #firm: FirmReservations;
 
@@ -30,7 +32,7 @@ export class FirstWriters {
     return this.waiting.get(writer)?.nodes.has(node) === true;
   }
 
-  /** Ends its wait, and frees its room. */
+  /** Forgets the writer, and releases the room that is reserved for it. */
   delete(writer: SchedulingClass): void {
     const turn = this.turns.get(writer);
     if (turn !== undefined) this.#firm.release(turn);
@@ -38,7 +40,10 @@ export class FirstWriters {
     this.waiting.delete(writer);
   }
 
-  /** Frees the room of each writer that can start. A worker reconnects after it creates a volume. */
+  /**
+   * Releases the room of each writer that can start now. That needs both the volumes and a
+   * connection, because a worker reconnects after it has created a volume.
+   */
   deleteReady(isConnected: (node: NodeId) => boolean): void {
     for (const [writer, { node }] of this.turns)
       if (
@@ -48,7 +53,10 @@ export class FirstWriters {
         this.delete(writer);
   }
 
-  /** Gives the writer its turn on one of `nodes`. Writers that come together are spread. */
+  /**
+   * Gives the writer its turn on one of `nodes`. It picks the node with the fewest firm
+   * reservations, so that writers that arrive together are spread over the nodes.
+   */
   choose(writer: SchedulingClass, task: TaskSpec, nodes: readonly NodeEntry[]): NodeEntry {
     const count = (node: NodeEntry): number => this.#firm.on(node).length;
     const best = nodes.reduce((a, b) => (count(b) < count(a) ? b : a));

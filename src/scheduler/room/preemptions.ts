@@ -53,11 +53,17 @@ import type { Placement } from '../pass.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import { type RoomChoice, type RoomContext, RoomSearch } from './room-search.js';
 
-/** At most this many tasks wait for victims at once. Each costs every pass a few checks. */
+/**
+ * At most this many tasks wait for victims at once, because each holder adds a few checks to every
+ * pass.
+ */
 const MAX_HOLDERS = 256;
 /** A plan takes no further task once it has looked at this many nodes and tasks. */
 const MAX_VISITS = 20_000;
-/** A plan passes over this many tasks for reasons of their own, and then over whole classes. */
+/**
+ * A retried task may find no room although other tasks of its class would. A plan skips this many
+ * such tasks one by one, and after that it skips their whole classes.
+ */
 const MAX_SKIPPED_TASKS = 512;
 
 export class Preemptions {
@@ -66,7 +72,10 @@ export class Preemptions {
   /** How many classes, nodes and tasks the last plan has looked at. */
   visits = 0;
   readonly #context: RoomContext;
-  /** The reservations for which jobs were stopped. The others only wait for tasks that were ending. */
+  /**
+   * The reservations for which jobs were stopped. The other reservations only wait for tasks that
+   * were ending anyway.
+   */
   readonly #withVictims = new WeakSet<FirmReservation>();
   /** The classes and tasks that found no room. They are skipped until a plan has reached its end. */
   readonly #hopeless = new Set<Requirements>();
@@ -91,12 +100,14 @@ export class Preemptions {
     const { firm } = reservations;
     const pairs: Placement[] = [];
     const loads = new Map<NodeEntry, NodeLoad>();
+
     for (const { reservation, task } of this.#releaseBlocked(nowMs)) {
       const { node } = reservation;
       const load = copyLoad(node, loads.get(node));
       if (!loads.has(node)) addLoad(load, inFlight.usedBy(node) ?? NO_LOAD);
       if (pairs.length >= maxPairs || !isConnected(node.id) || !canPlace(node, task, load))
         continue;
+
       const others = firm
         .on(node)
         .filter(
@@ -104,6 +115,7 @@ export class Preemptions {
             each !== reservation && this.#withVictims.has(each) && !hasKeptRoom(node, each.holder),
         );
       if (!canPlace(node, task, withReserved(load, others))) continue;
+
       addUsage(load, task, 1);
       loads.set(node, load);
       firm.release(reservation);
@@ -113,8 +125,8 @@ export class Preemptions {
   }
 
   /**
-   * Reserves room for urgent tasks, in their ordinary order, and returns the stops that this needs.
-   * They must be applied or rejected before the next call.
+   * Reserves room for urgent tasks, in their ordinary order, and returns the commands that stop
+   * their victims. Those commands must be applied or rejected before the next call.
    */
   plan(nowMs = this.#context.state.nowMs): CommandOf<'preempt'>[] {
     const { state, inFlight, reservations } = this.#context;
@@ -123,19 +135,25 @@ export class Preemptions {
     this.visits = 0;
     if (state.preemptible.size === 0 && reservations.firm.list('preemption').length === 0)
       return [];
+
     const search = new RoomSearch(this.#context, nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
     const holders = this.#releaseFutile(search, nowMs);
     for (const task of holders.values()) order.keepStart(task);
+
     const lowest = this.#lowestPriority;
     for (const each of state.queues.active)
       if (getTopRank(each) > lowest && !this.#hopeless.has(each)) order.add(each);
+
     const commands = order.peek() === null ? [] : this.#serve(order, search, holders);
     this.visits += search.visits + state.queues.active.size;
     return commands;
   }
 
-  /** The node on which to create the volumes of work that must preempt to get room, or null. */
+  /**
+   * Chooses the node for the new volumes of a task that will have to preempt other jobs. Returns
+   * null if the task need not or cannot preempt.
+   */
   findNode(task: TaskSpec, nodes: readonly NodeEntry[], nowMs: ClusterTime): NodeEntry | null {
     if (rankOf(task.options) <= this.#lowestPriority || isSurge(this.#context.state, task))
       return null;
@@ -143,7 +161,7 @@ export class Preemptions {
     return found === 'free' ? null : (found?.node ?? null);
   }
 
-  /** Infinity if no preemptible job runs. */
+  /** The lowest priority among the running preemptible jobs, or Infinity if there are none. */
   get #lowestPriority(): number {
     return Math.min(...this.#context.state.preemptible.keys());
   }
@@ -160,6 +178,7 @@ export class Preemptions {
     const kept = new Set<TaskId>();
     const hasRoom = (task: Pick<TaskSpec, 'id'>): boolean =>
       holders.has(task.id) || inFlight.assigns(task);
+
     let skipped = 0;
     for (
       let next = order.peek();
@@ -170,6 +189,7 @@ export class Preemptions {
       if (rankOf(task.options) <= lowest) break;
       this.hasMore = search.visits >= MAX_VISITS;
       if (this.hasMore) break;
+
       if (
         holders.has(task.id) ||
         this.#hopeless.has(task) ||
@@ -179,6 +199,7 @@ export class Preemptions {
         continue;
       }
       if (this.#keepStartAhead(order, task, kept)) continue;
+
       const { serviceId } = task.options;
       if (serviceId !== null) search.visits += state.services.instancesOf(serviceId).size;
       const found = isSurge(state, task, hasRoom) ? null : search.find(task, state.nodes.values());
@@ -191,7 +212,7 @@ export class Preemptions {
         holders.set(task.id, task);
         commands.push(...this.#reserve(task, found, earlier.has(task.id)));
       } else if (task.status.attempts.length > 0 && ++skipped < MAX_SKIPPED_TASKS) {
-        // It may exclude nodes that the next task of its class accepts.
+        // A retried task may exclude nodes that the next task of its class accepts.
         this.#hopeless.add(task);
       } else {
         this.#hopeless.add(next.requirements);
@@ -201,7 +222,10 @@ export class Preemptions {
     return commands;
   }
 
-  /** Sets a start under the limits aside for a large task ahead of this one. Returns whether it did. */
+  /**
+   * If a large task with a reservation is ahead of this task, sets aside one of the starts that the
+   * limits allow for the large task. Returns whether a start was set aside.
+   */
   #keepStartAhead(order: TaskOrder, task: TaskEntry, kept: Set<TaskId>): boolean {
     const { reservations } = this.#context;
     const ahead = reservations.findAhead(task).find(({ spec }) => !kept.has(spec.id));
@@ -211,13 +235,18 @@ export class Preemptions {
     return true;
   }
 
-  /** Moves the task's reservation to the node of its victims. Returns their stop, if there are any. */
+  /**
+   * Replaces the task's ordinary reservation, if it has any, with a firm reservation on the chosen
+   * node. Returns the command that stops the victims, if there are any.
+   */
   #reserve(task: TaskEntry, choice: RoomChoice, isSecondChoice: boolean): CommandOf<'preempt'>[] {
     const { reservations } = this.#context;
     const own = reservations.findOwn(task, task);
     if (own !== undefined) reservations.release(own);
+
     const reservation = reservations.firm.add('preemption', choice.node, task);
     if (choice.victims.length === 0) return [];
+
     this.#withVictims.add(reservation);
     const victims = choice.victims.map(({ task: { id, status } }) => ({
       taskId: id,
@@ -226,7 +255,10 @@ export class Preemptions {
     return [{ type: 'preempt', taskId: task.id, nodeId: choice.node.id, victims, isSecondChoice }];
   }
 
-  /** Ends the reservations of tasks that have started, ended or are blocked. Returns the others. */
+  /**
+   * Ends the reservations of tasks that have started, have ended or are blocked. Returns the
+   * remaining reservations.
+   */
   #releaseBlocked(nowMs: ClusterTime): { reservation: FirmReservation; task: TaskEntry }[] {
     const { state, inFlight, reservations } = this.#context;
     return reservations.firm.list('preemption').flatMap((reservation) => {
@@ -245,16 +277,22 @@ export class Preemptions {
     });
   }
 
-  /** Also ends those whose room will not come, as when a victim hangs. Returns the other holders. */
+  /**
+   * Like `#releaseBlocked`, but also ends the reservations whose room will not become free, for
+   * example because a victim hangs. Returns the remaining holders.
+   */
   #releaseFutile(search: RoomSearch, nowMs: ClusterTime): Map<TaskId, TaskEntry> {
     const holders = new Map<TaskId, TaskEntry>();
     const all = this.#releaseBlocked(nowMs).reverse();
-    // If a node cannot serve all its holders, those with a stuck victim leave first, and then the latest.
+
+    // If a node cannot serve all its holders, the holders with a stuck victim lose their
+    // reservations first, followed by the newest holders.
     const stuck = new Set<string | undefined>();
     for (const { assigned } of new Set(all.map(({ reservation }) => reservation.node)))
       for (const each of assigned.values())
         if (each.status.stuckAt > 0) stuck.add(getOpenPreemption(each)?.by.taskId);
     all.sort((a, b) => Number(stuck.has(b.task.id)) - Number(stuck.has(a.task.id)));
+
     for (const { reservation, task } of all) {
       const { node, load } = search.foresee(task, reservation.node);
       this.visits += node.assigned.size;

@@ -14,7 +14,10 @@ import type { InFlight } from '../in-flight/in-flight.js';
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
 interface QuarantinePlan {
   readonly pairs: readonly { readonly task: Task; readonly node: NodeEntry }[];
-  /** The one node, if any, that is being emptied because this task finds no empty one. */
+  /**
+   * The node that is being emptied for a task that has found no empty node, or null. Only one node
+   * is emptied at a time.
+   */
   readonly reserved: { readonly task: Task; readonly node: NodeEntry } | null;
 }
 
@@ -23,7 +26,10 @@ const EMPTY_PLAN: QuarantinePlan = { pairs: [], reserved: null };
 /** A plan skips a class once this many of its tasks exclude all empty nodes, to bound its work. */
 const MAX_SKIPPED_TASKS = 512;
 
-/** `candidatesOf` returns the emptiest connected nodes, and those that a quarantine has closed. */
+/**
+ * Finds empty nodes for the tasks that must run alone, oldest task first. `candidatesOf` returns
+ * the emptiest connected nodes, and the nodes that a quarantine has closed.
+ */
 export function planQuarantined(
   state: ClusterState,
   maxPairs: number,
@@ -33,6 +39,7 @@ export function planQuarantined(
 ): QuarantinePlan {
   const { quarantined } = state.queues;
   if (quarantined.first === undefined) return EMPTY_PLAN;
+
   const pairs: QuarantinePlan['pairs'][number][] = [];
   const taken = new Set<NodeEntry>();
   const unavailable = new Set<SchedulingClass>();
@@ -44,6 +51,7 @@ export function planQuarantined(
       : node.assigned.size === 0) &&
     inFlight.usedBy(node) === null &&
     !taken.has(node);
+
   for (const task of quarantined.sorted(olderFirst)) {
     const { schedulingClass } = task;
     if (pairs.length >= maxPairs) break;
@@ -53,6 +61,7 @@ export function planQuarantined(
       findStartBlocker(state, task, nowMs) !== null
     )
       continue;
+
     const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(
       (node) =>
         canEverFit(node, schedulingClass) &&
@@ -64,6 +73,7 @@ export function planQuarantined(
       task,
       ofClass.filter((node) => !excludesNode(state, task, node)),
     );
+
     const isEmpty = (node: NodeEntry): boolean => hasNoJob(node) && canPlace(node, schedulingClass);
     const empty = fewestTasks(feasible, isEmpty);
     if (empty !== null) {
@@ -71,10 +81,12 @@ export function planQuarantined(
       taken.add(empty);
       continue;
     }
+
     // The next task of the class may accept a node that this one excludes.
     if (!ofClass.some(isEmpty) || ++skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
-    // Prefer a node on which another quarantined task runs alone, or will. Otherwise take the
-    // emptiest: it gets no more tasks from now on, so the next plan chooses it again.
+    // Choose a node to wait for. Prefer a node on which another quarantined task runs alone, or is
+    // about to. Otherwise take the emptiest node. That node gets no more tasks from now on, so the
+    // next plan will choose it again.
     const next =
       feasible.find((node) => findQuarantinedTask(node, nowMs) !== null || taken.has(node)) ??
       fewestTasks(feasible, () => true);
@@ -84,14 +96,17 @@ export function planQuarantined(
 }
 
 /**
- * The nodes on which another crash harms services least: those without instances, or else the one
- * that has just crashed, so that the replicas on other nodes keep serving.
+ * Narrows `nodes` to the nodes on which another crash would harm services least. Those are the
+ * nodes without instances. If every node has instances, it is the node on which the task has just
+ * crashed, so that the replicas on other nodes keep serving.
  */
 function sparingServices(state: ClusterState, task: Task, nodes: NodeEntry[]): NodeEntry[] {
   const without = nodes.filter((node) => !hasInstances(state, node));
   if (without.length > 0) return without;
+
   const crashed = state.nodes.get(task.status.attempts.at(-1)?.nodeId as NodeId);
-  // It is missing from `nodes` between its registration and the moment when its worker connects.
+  // The crashed node is missing from `nodes` between its registration and the moment when its
+  // worker connects. The result is then empty, so that the task waits for the node.
   const isUsable = crashed && couldRun(state, crashed, task) && !excludesNode(state, task, crashed);
   return isUsable ? nodes.filter((node) => node === crashed) : nodes;
 }

@@ -57,15 +57,29 @@ import {
 import type { FirmReservations } from './firm-reservations.js';
 
 const MAX_RESERVATIONS = 64;
-/** A reservation begins on one of this many of the emptiest nodes of each group. */
+/**
+ * To choose a node for a reservation, this many of the emptiest nodes of each group are compared.
+ */
 const SAMPLE_SIZE = 8;
-/** With timeouts, a fuller node may well be free first. */
+/**
+ * The sample is larger if the running tasks have timeouts, because a fuller node may then be free
+ * first.
+ */
 const TIMED_SAMPLE_SIZE = 64;
-/** How many tasks one pass skips in search of one with a short enough timeout. */
+/**
+ * How many tasks one pass may skip while it looks for a task whose timeout is short enough to
+ * backfill.
+ */
 const MAX_BACKFILL_SKIPS = 256;
-/** After this time a reservation may leave a node that does not drain. Doubles with each move. */
+/**
+ * After this time, a reservation may leave a node on which no room is becoming free. The time
+ * doubles with each such move.
+ */
 const PATIENCE_MS = 30_000;
-/** A node does not drain if its tasks are this many times older than those of another. */
+/**
+ * A node counts as stuck if it is expected to need this many times as long as another node to make
+ * room, judging by the ages of their tasks.
+ */
 const STUCK_FACTOR = 16;
 
 export interface Reservation {
@@ -75,16 +89,19 @@ export interface Reservation {
   /** Whether the holder may still use a node, beyond what its requirements say. */
   readonly accepts: NodeQuery['accepts'];
   readonly reservedAt: ClusterTime;
-  /** InFlight.added when it was made: the holder may be in a batch that is not applied yet. */
+  /**
+   * The value of InFlight.added when the reservation was made. It is needed because the holder may
+   * be submitted by a batch that is not applied yet.
+   */
   readonly batch: number;
   indexed: IndexedNode;
   patienceMs: number;
   /**
-   * Whether the holder has ever had to accumulate resources (`mustCollect`). If not, it only waits
-   * for the place of one task, which it gets in its normal turn.
+   * Whether the holder has ever had to accumulate resources (`mustCollect`). If not, the holder
+   * only needs the room of a single task, and will get that room in its normal turn.
    */
   hasCollected: boolean;
-  /** Computed when needed, and dropped when the node changes. */
+  /** The cached result of `termsOf`, which is dropped when the node changes. */
   terms: { readonly claim: readonly number[]; readonly fitsAt: ClusterTime } | null;
 }
 
@@ -98,7 +115,10 @@ export interface Opening {
 }
 
 export class Reservations {
-  /** Those that keep large tasks from starving. They move, and admit some other tasks. */
+  /**
+   * The reservations that keep large tasks from starving. Unlike firm reservations, they can move
+   * between nodes, and they admit some other tasks.
+   */
   all: readonly Reservation[] = [];
   readonly firm: FirmReservations;
   /** What the current pass has placed. */
@@ -127,7 +147,10 @@ export class Reservations {
     this.#onOpened = onOpened;
   }
 
-  /** Ends the reservations that serve nobody, and moves others to better nodes among `opened`. */
+  /**
+   * Ends the reservations that are no longer valid, and moves the other reservations if there are
+   * better nodes among `opened`.
+   */
   beginPass(nowMs: ClusterTime, opened: readonly Opening[]): void {
     this.#nowMs = nowMs;
     this.planned = [];
@@ -196,8 +219,9 @@ export class Reservations {
   }
 
   /**
-   * The node that a blocked task should reserve, or null. Excludes nodes that an earlier task waits
-   * for: one in `ahead`, or the holder of a reservation with at least the same priority.
+   * Returns the node that a blocked task should reserve, or null. A node is left out if an earlier
+   * task is waiting for it. The earlier tasks are those in `ahead`, and the holders of reservations
+   * with at least the same priority.
    */
   choose(query: NodeQuery, priority: number, ahead: readonly Requirements[]): IndexedNode | null {
     const { requirements } = query;
@@ -205,8 +229,10 @@ export class Reservations {
       (each) => holderRank(each) >= rankOf({ kind: requirements.options.kind, priority }),
     );
     if (holders.length >= MAX_RESERVATIONS) return null;
+
     const rivals = [...holders.map((each) => each.requirements), ...ahead];
-    // The emptiest nodes may be those whose instances never leave enough room.
+    // Instances of services do not end, so even one of the emptiest nodes may never have enough
+    // room. Leave such nodes out of the sample.
     const accepts = (node: NodeEntry): boolean =>
       (query.accepts?.(node) ?? true) && canPlace(node, requirements, getInstanceLoad(node));
     const sample = (size: number) =>
@@ -220,6 +246,7 @@ export class Reservations {
           fitsAt: computeLatestFit(indexed, requirements),
           lack: computeLack(indexed, requirements),
         }));
+
     const emptiest = sample(SAMPLE_SIZE);
     const hasTimeouts = emptiest.some(({ fitsAt }) => Number.isFinite(fitsAt));
     const best = (hasTimeouts ? sample(TIMED_SAMPLE_SIZE) : emptiest)
@@ -230,7 +257,10 @@ export class Reservations {
     return best?.indexed ?? null;
   }
 
-  /** Reserves a node from `choose`. Returns whether that displaced a lower priority. */
+  /**
+   * Reserves a node that `choose` has returned. Returns whether that has displaced a reservation of
+   * a lower priority.
+   */
   reserve(
     spec: TaskSpec,
     requirements: Requirements,
@@ -243,6 +273,7 @@ export class Reservations {
     if (displaced.length === 0 && this.all.length >= MAX_RESERVATIONS)
       displaced.push(this.all.reduce((a, b) => (holderRank(a) < holderRank(b) ? a : b)));
     for (const each of displaced) this.release(each);
+
     this.all = this.all.concat({
       // A copy, so that a later update of the task can be noticed.
       spec: specOf(spec),
@@ -265,10 +296,14 @@ export class Reservations {
     this.#open(reservation.indexed);
   }
 
-  /** `fitsAt`: when timeouts will have made room for the holder; Infinity if they may never. */
+  /**
+   * Returns the holder's claim, and `fitsAt`, which is the time by which timeouts will have made
+   * room for the holder. `fitsAt` is Infinity if that may never happen.
+   */
   termsOf(reservation: Reservation): NonNullable<Reservation['terms']> {
     const { indexed, requirements } = reservation;
     if (reservation.terms !== null) return reservation.terms;
+
     const claim = this.#claimOn(indexed, requirements);
     const fitsAt = computeLatestFit(indexed, requirements);
     reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
@@ -308,6 +343,7 @@ export class Reservations {
     if (accepts?.(indexed.node) === false) return false;
     if (this.#nodes.get(indexed.node) !== indexed || !this.#waitsFor(requirements, indexed))
       return false;
+
     const task = this.#state.tasks.get(spec.id);
     if (task === undefined) return this.#inFlight.has(batch);
     return (
@@ -323,21 +359,28 @@ export class Reservations {
   #moveIfBetter(reservation: Reservation, other: IndexedNode): void {
     const { indexed, requirements } = reservation;
     if (other.isReserved || !this.#isValid(reservation, other)) return;
+
     const here = computeLatestFit(indexed, requirements);
     const there = Number.isFinite(here) ? computeLatestFit(other, requirements) : here;
     if (!(Number.isFinite(there) ? there < here : this.#seemsBetter(reservation, other))) return;
+
     reservation.indexed = other;
     reservation.terms = null;
     this.#nodes.setReserved(other, true);
     this.#open(indexed);
   }
 
-  /** Compares two nodes without timeouts. Doubles the patience if only waiting has decided. */
+  /**
+   * Guesses whether `other` will have room sooner than the reserved node, for the case that
+   * timeouts do not tell. If the reservation moves only because it has waited too long, its
+   * patience is doubled.
+   */
   #seemsBetter(reservation: Reservation, other: IndexedNode): boolean {
     const { indexed, requirements, reservedAt, patienceMs } = reservation;
     const lacksLess = computeLack(other, requirements) < computeLack(indexed, requirements);
     const waitedMs = this.#nowMs - reservedAt;
     if (!lacksLess && waitedMs < patienceMs) return false;
+
     const here = this.#guessDrainMs(indexed, requirements);
     const there = this.#guessDrainMs(other, requirements);
     if (lacksLess ? there > STUCK_FACTOR * here : here <= STUCK_FACTOR * there) return false;
@@ -345,7 +388,10 @@ export class Reservations {
     return true;
   }
 
-  /** Assumes that a task runs as long again as it has run, unless its timeout ends it earlier. */
+  /**
+   * Guesses how long it will take until the holder fits. A task that has run for ten minutes is
+   * assumed to run for another ten, unless its timeout ends it earlier.
+   */
   #guessDrainMs(indexed: IndexedNode, holder: Requirements): number {
     const nowMs = this.#nowMs;
     const fitsAt = computeFitTime(indexed, holder, (task) => {

@@ -14,7 +14,10 @@ import { hasRule } from '../../model/versions.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import type { Reservation, Reservations } from './reservations.js';
 
-/** The first two follow from the state, and `assign` checks them. Only the leader has the others. */
+/**
+ * `places` and `runsAlone` follow from the replicated state, and `assign` checks them. The other
+ * kinds exist only in the leader's memory.
+ */
 export type ReservedCapacity =
   | { readonly reason: 'places'; readonly kept: readonly KeptRoom[] }
   | { readonly reason: 'runsAlone'; readonly holder: TaskSpec }
@@ -32,6 +35,7 @@ export function listReservedCapacity(
   const alone = findQuarantinedTask(node, nowMs);
   if (alone !== null) reserved.push({ reason: 'runsAlone', holder: alone });
   if (reservations === null) return reserved;
+
   for (const each of reservations.firm.on(node))
     if (each.reason !== 'quarantine' || alone === null) reserved.push(each);
   for (const reservation of reservations.all)
@@ -43,11 +47,13 @@ export function listReservedCapacity(
 export const isWholeNode = ({ reason }: ReservedCapacity): boolean =>
   reason === 'runsAlone' || reason === 'quarantine';
 
-/** Whether time alone can end it, so that each pass must look at the node. */
+/**
+ * Whether the reservation can end just because time passes. If so, each pass must look at the node.
+ */
 export const canExpire = (reserved: ReservedCapacity): boolean =>
   isWholeNode(reserved) || reserved.reason === 'offer';
 
-/** The room that is held for other work, and keeps this task off the node. */
+/** Lists the reservations for other work that keep this task off the node. */
 export function listReservedAgainst(
   state: ClusterState,
   task: Task,
@@ -58,17 +64,20 @@ export function listReservedAgainst(
   const keepsOut = (reserved: ReservedCapacity): boolean => {
     if (reserved.reason === 'places') return listKeptKeys(node, task, node).length > 0;
     if (reserved.holder.id === task.id) return false;
-    // Tasks that must run alone take their turns on such a node, and services do not wait.
+    // A quarantine does not keep out other tasks that must run alone, because they take turns on
+    // the node. It does not keep out services either.
     if (isWholeNode(reserved))
       return (
         task.status.quarantinedUntil <= nowMs &&
         (isJob(task.options) || !hasRule(state, 'servicesIgnoreQuarantine'))
       );
+
     if (reservations === null || !canEverFit(node, task)) return false;
     if (reserved.reason === 'largeTask')
       return !reservations.admits(reserved.reservation, task, nowMs);
     const others = reservations.firm.on(node).filter(({ holder }) => holder.id !== task.id);
     return !canPlace(node, task, withReserved(node, others));
   };
+
   return listReservedCapacity(node, reservations, nowMs).filter(keepsOut);
 }

@@ -43,21 +43,29 @@ export interface RoomChoice {
   readonly hasLowerJobs: boolean;
 }
 
-/** free: ordinary placement can start the task, so nothing must be stopped. null: no stop helps. */
+/**
+ * 'free' means that ordinary placement can start the task, so nothing needs to be stopped. null
+ * means that stopping jobs would not help.
+ */
 type Finding = RoomChoice | 'free' | null;
 
 const isAlike = (a: TaskSpec, b: TaskSpec): boolean =>
   a.options.priority === b.options.priority && sameRequirements(a, b);
 
-/** Finds the room that preemption could make. The state must not change while it is used. */
+/**
+ * Finds the room that preemption could make. The state must not change while a search is in use.
+ */
 export class RoomSearch {
-  /** How many nodes and tasks it has looked at. */
+  /** How many nodes and tasks the search has looked at. */
   visits = 0;
   readonly #context: RoomContext;
   readonly #nowMs: ClusterTime;
   readonly #measureLoss: (task: TaskEntry) => number;
   readonly #taken = new Set<TaskEntry>();
-  /** PERF: urgent tasks often come in bursts, and each changes only one node. */
+  /**
+   * PERF: the findings are reused for the next task if it is alike. Urgent tasks often come in
+   * bursts, and each task changes only one node.
+   */
   readonly #findings = new Map<NodeEntry, Finding>();
   #last: TaskSpec | null = null;
 
@@ -72,6 +80,7 @@ export class RoomSearch {
     const { state } = this.#context;
     if (this.#last === null || !isAlike(this.#last, task)) this.#findings.clear();
     this.#last = task;
+
     const choices: RoomChoice[] = [];
     for (const node of nodes) {
       this.visits++;
@@ -81,6 +90,7 @@ export class RoomSearch {
       if (finding === 'free') return finding;
       choices.push(finding);
     }
+
     // Work that could not preempt anything waits for its ordinary turn.
     if (!choices.some(({ hasLowerJobs }) => hasLowerJobs)) return null;
     const isRisky = ({ node, loss }: RoomChoice): number =>
@@ -90,18 +100,23 @@ export class RoomSearch {
     );
   }
 
-  /** Counts on the end of these victims from now on. */
+  /** Records a choice, so that later searches assume that its victims will end. */
   take({ node, victims }: RoomChoice): void {
     for (const { task } of victims) this.#taken.add(task);
     this.#findings.delete(node);
   }
 
-  /** The node once its ending tasks are gone, and all other work with a firm reservation runs. */
+  /**
+   * Predicts the node at the time when its ending tasks are gone, and all other holders of firm
+   * reservations are running there.
+   */
   foresee(task: TaskSpec, node: NodeEntry): FutureNode {
     const { state, inFlight, reservations } = this.#context;
     const future = foreseeNode(state, node, this.#taken);
     addLoad(future.load, inFlight.usedBy(node) ?? NO_LOAD);
-    // `canPlace` leaves the place of such a replica free, so it must not count as load too.
+
+    // If the node keeps room for a replica, `canPlace` already leaves that room free. So the
+    // replica must not be counted in the load as well.
     const isInPlace = (other: Requirements): boolean =>
       hasKeptRoom(future.node, other) && !hasKeptRoom(future.node, task);
     for (const other of inFlight.assignedTo(node))
@@ -116,6 +131,7 @@ export class RoomSearch {
     const { state, inFlight, reservations, isConnected } = this.#context;
     if (!canEverFit(node, task) || isPausedFor(state, task, node) || isPaced(state, task, node))
       return null;
+
     const reserved = listReservedCapacity(node, reservations, this.#nowMs);
     const isReserved = reserved.some(
       (each) =>
@@ -123,14 +139,18 @@ export class RoomSearch {
         !isAlike(each.holder, task) &&
         !reservations.admits(each.reservation, task, this.#nowMs),
     );
-    // A missing replica also goes before a surge that has reserved the node.
+    // Instances ignore such a reservation, because a missing replica goes first even if a surge
+    // instance has reserved the node.
     if (isReserved && task.options.kind !== 'instance') return null;
     if (reserved.some(isWholeNode) && task.options.kind === 'job') return null;
+
     const load = copyLoad(node);
     addLoad(load, inFlight.usedBy(node) ?? NO_LOAD);
-    // That includes a node that is not connected. It returns within its lease, as after a failover.
+    // A node with room counts as free even if it is not connected. It is expected to return within
+    // its lease, as it does after a failover.
     if (!isReserved && canPlace(node, task, withReserved(load, reservations.firm.on(node))))
       return 'free';
+
     this.visits += node.assigned.size;
     const candidates: Candidate[] = [];
     let hasLowerJobs = false;
@@ -140,6 +160,7 @@ export class RoomSearch {
       if (mayBeVictim(other, task) && !this.#taken.has(other) && isConnected(node.id))
         candidates.push({ task: other, loss: this.#measureLoss(other) });
     }
+
     const victims = chooseVictims(this.foresee(task, node), task, candidates);
     return victims && { node, victims, loss: sumLoss(victims), hasLowerJobs };
   }

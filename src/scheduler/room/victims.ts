@@ -7,12 +7,15 @@ import { VOLUME_PREFIX } from '../../model/places.js';
 import type { ClusterTime } from '../../model/time.js';
 import { startOf } from './claim.js';
 
-/** The search for a better set ends after this many. That covers all subsets of eight jobs. */
+/**
+ * The search for a better set of victims ends after this many sets, which covers all subsets of
+ * eight jobs.
+ */
 const MAX_TRIED_SETS = 256;
 
 export interface Candidate {
   readonly task: TaskEntry;
-  /** What `createLossMeter` returns for it. */
+  /** The work that would be lost if the task were stopped (`createLossMeter`). */
   readonly loss: number;
 }
 
@@ -36,6 +39,7 @@ export function createLossMeter({ nodes }: ClusterState, nowMs: ClusterTime) {
     Object.entries(toAmounts(task))
       .filter(([key]) => !key.startsWith(VOLUME_PREFIX))
       .reduce((max, [key, amount]) => Math.max(max, amount / getTotal(key)), Number.EPSILON);
+
   return (task: TaskEntry): number => {
     const share = shares.get(task.schedulingClass) ?? computeShare(task);
     shares.set(task.schedulingClass, share);
@@ -49,8 +53,9 @@ const cheaperFirst = (a: Candidate, b: Candidate): number =>
   b.task.status.epoch - a.task.status.epoch;
 
 /**
- * The candidates whose end lets `needed` fit, or null if all together would not. None of them could
- * be spared. It is a knapsack problem: a greedy choice is improved by branch and bound.
+ * Chooses the candidates to stop so that `needed` fits, or returns null if stopping all of them
+ * would not be enough. The result has no victim that could be spared. This is a knapsack problem,
+ * which we solve with a greedy choice that is then improved by branch and bound.
  */
 export function chooseVictims(
   future: FutureNode,
@@ -60,10 +65,12 @@ export function chooseVictims(
   const sorted = candidates.toSorted(cheaperFirst);
   const greedy = spareMost(future, needed, sorted);
   if (greedy === null || greedy.length === 0) return greedy;
+
   const { node } = future;
   const load = copyLoad(node, future.load);
   let best = { victims: greedy, loss: sumLoss(greedy) };
   let tried = 0;
+
   const extend = (chosen: readonly Candidate[], chosenLoss: number, from: number): void => {
     // Of jobs with the same requirements, the cheapest is always the better choice.
     const seen = new Set<Requirements>();
@@ -74,17 +81,22 @@ export function chooseVictims(
       if (seen.has(next.task.schedulingClass)) continue;
       seen.add(next.task.schedulingClass);
       tried++;
+
       addUsage(load, next.task, -1);
       if (canPlace(node, needed, load)) best = { victims: [...chosen, next], loss };
       else extend([...chosen, next], loss, i + 1);
       addUsage(load, next.task, 1);
     }
   };
+
   extend([], 0, 0);
   return best.victims === greedy ? greedy : spareMost(future, needed, best.victims);
 }
 
-/** Takes the cheapest until the task fits, and then spares those that it can, the costliest first. */
+/**
+ * Takes the cheapest candidates until the task fits. Then it spares each taken candidate that turns
+ * out not to be needed, beginning with the costliest.
+ */
 function spareMost(
   { node, load: before }: FutureNode,
   needed: Requirements,
@@ -98,6 +110,7 @@ function spareMost(
     addUsage(load, next.task, -1);
     taken.push(next);
   }
+
   return taken.reverse().filter(({ task }) => {
     addUsage(load, task, 1);
     if (canPlace(node, needed, load)) return false;

@@ -29,7 +29,10 @@ import { withOptions } from '../../model/spec.js';
 import { findObstacles } from '../explain/filters.js';
 import { Room } from './room.js';
 
-/** A pending instance counts as blocked only after this long: every new one is briefly pending. */
+/**
+ * A pending instance counts as blocked only after this long, because every new instance is briefly
+ * pending.
+ */
 const MIN_BLOCKED_MS = 1000;
 const MAX_EXPLAINED_NODES = 100;
 
@@ -54,7 +57,10 @@ function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
   return [...(flag === null ? reasons : reasons.add(`its worker needs ${flag}`))];
 }
 
-/** Why an instance cannot start on the closest of `nodes`, which its constraints allow if any is. */
+/**
+ * Explains why an instance cannot start, using the node with the fewest obstacles as the example.
+ * If the instance's constraints allow any of `nodes`, only those nodes are considered.
+ */
 export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue: string): string {
   const visible = [...nodes].filter((node) => inScope(node.queues, queue));
   const ready = visible.filter((node) => !isLeaving(node));
@@ -62,13 +68,15 @@ export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue
   const choices = [
     ready.filter((node) => matches(node, spec)),
     ready.filter(isAllowed),
-    // The node that it is pinned to may be lost or draining.
+    // The node that the instance is pinned to may be lost or draining.
     ready.length > 0 ? visible.filter(isAllowed) : [],
   ];
+
   const [closest] = (choices.find(({ length }) => length > 0) ?? ready)
     .slice(0, MAX_EXPLAINED_NODES)
     .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
     .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));
+
   if (closest === undefined) return 'no node is ready: start a worker';
   const details = closest.reasons.join('; ');
   return `on ${closest.id}, ${details || 'the room is being freed'}`;
@@ -83,19 +91,30 @@ interface Situation {
   /** An instance of the desired version. */
   readonly spec: TaskSpec;
   readonly all: readonly ObservedInstance[];
-  /** The instances that have a node, and those of them that have the desired version. */
+  /**
+   * `placed` has the instances that have a node, and `current` has the placed instances of the
+   * desired version.
+   */
   readonly placed: readonly ObservedInstance[];
   readonly current: readonly ObservedInstance[];
-  /** The mount that needs a node for each replica, and the nodes that have its data. */
+  /**
+   * The single-writer mount, which makes each replica need a node of its own, and the nodes that
+   * have the mount's data.
+   */
   readonly mount: Mount | undefined;
   readonly dataNodeIds: readonly NodeId[];
 }
 
-/** What they also know if it lacks instances. PERF: this takes a look at every node. */
+/**
+ * The additional facts for a service that lacks instances. PERF: gathering them needs a look at
+ * every node.
+ */
 interface Shortage extends Situation {
   readonly eligible: readonly NodeEntry[];
   readonly desired: number;
-  /** The nodes to which their data binds all replicas, or null. */
+  /**
+   * If every replica is tied to a node by its data, these are those nodes. Otherwise it is null.
+   */
   readonly bound: readonly NodeEntry[] | null;
 }
 
@@ -117,7 +136,10 @@ const SHORTAGE_CHECKS = [
   stuckUpdate,
 ];
 
-/** Why the service cannot start an instance, and what to do; or null. `scope` is the reader's. */
+/**
+ * Explains why the service cannot start an instance, and what to do about it. Returns null if there
+ * is no obstacle. `scope` limits which other services the text may name to its reader.
+ */
 export function findObstacle(
   state: ClusterState,
   service: Service,
@@ -143,9 +165,11 @@ export function findObstacle(
     mount,
     dataNodeIds,
   };
+
   const [unset] = listLostPins(state, getVersion(service));
   if (unset !== undefined) return describeUnset(unset);
   if (service.applicationNodeId === null) return noSingleNode(situation);
+
   const isComplete =
     replicas !== null && current.length >= replicas && placed.length === all.length;
   return (
@@ -170,6 +194,7 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
   // A new application has no node until the leader's next pass.
   const isNew = nowMs - service.createdAt < MIN_BLOCKED_MS;
   if (isNew && findApplicationMove(state, service, () => true) !== null) return null;
+
   const plain = withOptions(spec, { application: '', volumes: NO_VOLUMES });
   return findEligibleNodes(state, plain).length > 0
     ? describeNoSingleNode(service.application as string)
@@ -200,7 +225,8 @@ function missingVolume({ state, service, spec, current }: Situation): string | n
   if (serving.length >= (service.replicas ?? 1)) return null;
   const obstacle = findVolumeObstacle(state, spec.options.volumes);
   if (obstacle === null) return null;
-  // Nobody creates a volume for a service that no node can run.
+
+  // If no node can run the service, its volume is never created. Report that cause first.
   const plain = withOptions(spec, { volumes: NO_VOLUMES });
   const isNew = spec.options.volumes.every(({ name }) => !state.volumes.byName.has(name));
   return isNew && state.nodes.size > 0 && findEligibleNodes(state, plain).length === 0
@@ -214,7 +240,7 @@ function absentDataNode({ state: { nodes }, mount, dataNodeIds }: Situation): st
   return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodes.get(nodeId)?.state ?? 'gone'}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
 }
 
-/** Why no instance fits on `nodes` or, with null, on any node. */
+/** Explains why no instance fits on `nodes`, or on any node if `nodes` is null. */
 function explain(shortage: Shortage, nodes = shortage.bound): string {
   const { state, service, spec, eligible } = shortage;
   const all = eligible.length > 0 ? eligible : state.nodes.values();
@@ -236,12 +262,13 @@ function fullState({ state, spec, current, desired }: Shortage): string | null {
   return 'the state of the cluster is full: raise it with quorate settings --max-state-size';
 }
 
-/** A node that it needs cannot give it its static port. */
+/** The service's static port is unavailable on a node that the service must use. */
 function closedNode(shortage: Shortage): string | null {
   const { state, service, spec, scope, bound, eligible, desired } = shortage;
   const open = new Set(findOpenNodes(state, service, getVersion(service)));
   const closed = (bound ?? eligible).find((node) => !open.has(node));
   if (closed === undefined || (bound === null && open.size >= desired)) return null;
+
   const [holder, kind] = state.services.findPortHolder(closed.id, spec) ?? [];
   if (holder === undefined)
     return `no room for version ${service.version}: ${explain(shortage, [closed])}`;
@@ -249,7 +276,10 @@ function closedNode(shortage: Shortage): string | null {
   return `on ${closed.id}, ${name} holds the port ${kind}: add a node, or choose another port`;
 }
 
-/** A version that is held for no other reason waits for its places. */
+/**
+ * If a version is held at its gate, and no earlier check has found a reason, it is waiting for room
+ * for its places.
+ */
 function noPlace(shortage: Shortage): string | null {
   const { number, hold: gate } = getVersion(shortage.service);
   return gate ? `no room for version ${number}: ${explain(shortage)}` : null;
@@ -261,10 +291,12 @@ function blockedInstance(shortage: Shortage): string | null {
     ({ state, instance }) => state === 'pending' && nowMs - instance.createdAt >= MIN_BLOCKED_MS,
   )?.instance;
   if (pending === undefined) return null;
+
   if (findStartBlocker(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
     return `instance ${pending.id} cannot start during a pause: quorate resume`;
   if (eligible.some((each) => spec.options.volumes.some((use) => isVolumeBusy(each, use))))
     return `instance ${pending.id} waits: ${explain(shortage, null)}. Wait until that ends, or cancel it`;
+
   const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
   const couldStopFirst = service.update.maxUnavailable === 0 && fitsInsteadOfOld(shortage);
   const advice = couldStopFirst ? ', or set update.maxSurge to 0' : '';

@@ -29,13 +29,15 @@ import { planReplicated } from './replicated.js';
 import type { ServiceContext } from './spread.js';
 
 /**
- * The next change towards what a service should be (docs/guides/services.md), or null if there is none now.
- * It follows from the state alone, so a new leader continues a rollout. PERF: O(instances), and
- * O(nodes) for a global service, an update or a start.
+ * Returns the next change that brings a service closer to its desired state
+ * (docs/guides/services.md), or null if there is nothing to do now. The change follows from the
+ * state alone, so a new leader can continue a rollout. PERF: O(instances), and O(nodes) for a
+ * global service, an update or a start.
  */
 export function planService(context: ServiceContext, service: Service): ServiceChange | null {
   const applicationNodeId = planApplicationMove(context, service);
   if (applicationNodeId !== null) return { ...NO_CHANGE, applicationNodeId };
+
   const { hold: gate } = getVersion(service);
   const hasHoldAction =
     findGateAction(context.state, service) !== null ||
@@ -44,12 +46,15 @@ export function planService(context: ServiceContext, service: Service): ServiceC
     gate === undefined || service.isRemoving
       ? planInstances(new Plan(context, service))
       : planAtGate(context, service, hasHoldAction);
+
   const newPlaces = change?.start.length ? [] : planPlaces(context, service);
-  // Every change updates the places and references, even an empty one.
+  // Applying any change updates the service's places and references. So if those are outdated, even
+  // an empty change is needed.
   const hasItsPlaces = (): boolean =>
     isSame(findPlaces(context.state, service, newPlaces), service.places ?? []);
   const hasItsReferences = followReferences(context.state, service, context.nowMs) === service;
   if (change === null && !hasHoldAction && hasItsReferences && hasItsPlaces()) return null;
+
   return {
     ...(change ?? NO_CHANGE),
     ...(newPlaces.length > 0 && { newPlaces }),
@@ -57,7 +62,10 @@ export function planService(context: ServiceContext, service: Service): ServiceC
   };
 }
 
-/** The node of an application gets its volumes, so a nearly full disk is the last resort. */
+/**
+ * An application's volumes will be created on the node that is chosen here, so a node with a nearly
+ * full disk is the last resort.
+ */
 function planApplicationMove({ state, isConnected, hasLowDisk }: ServiceContext, service: Service) {
   const best = findApplicationMove(state, service, isConnected);
   if (best === null || !hasLowDisk?.(best)) return best;
@@ -74,7 +82,7 @@ export const NO_CHANGE: ServiceChange = {
   failure: null,
 };
 
-/** Keeps the previous version running while the desired one is held. */
+/** Keeps the previous version running while the desired version is held at its gate. */
 function planAtGate(
   context: ServiceContext,
   service: Service,
@@ -85,20 +93,27 @@ function planAtGate(
   if (failure !== null) return { ...NO_CHANGE, failure };
   if (!isDue && isGateOverdue(context, service))
     return { ...NO_CHANGE, failure: describeOverdue(context, service) };
+
   const running = asRunning(service);
   return running === service ? null : planInstances(new Plan(context, running, true));
 }
 
-/** The deadline does not run while the task does, or a rollout of a dependency. Both have their own. */
+/**
+ * Whether a held version has missed its progress deadline. That deadline does not apply while the
+ * `beforeRollout` task is running, or while a dependency is being rolled out, because both have
+ * deadlines of their own.
+ */
 function isGateOverdue(context: ServiceContext, service: Service): boolean {
   const { state, nowMs } = context;
   if (service.rollout.state !== 'progressing' || !isPastDeadline(context, service)) return false;
+
   const status = findBeforeRollout(state, service)?.status;
   if (status === undefined)
     return (
       findAwaitedService(state, service)?.problem !== 'is being rolled out' ||
       isInCycle(state, service)
     );
+
   const waitedMs =
     nowMs - (status.attempts.findLast((each) => each.outcome === 'lost')?.finishedAt ?? 0);
   return status.state === 'pending' && waitedMs >= service.update.progressDeadline;
@@ -108,10 +123,12 @@ function planInstances(plan: Plan): ServiceChange | null {
   const { context, service, isAtGate } = plan;
   const { isRemoving, replicas, rollout, version, stableVersion, servedVersions } = service;
   const { all, silent, stops, forgotten, starts } = plan;
+
   for (const each of all)
     if (each.state === 'unhealthy' && !each.instance.status?.wasHealthy) stopUnhealthy(plan, each);
     else if (each.state === 'failed' && (isRemoving || !plan.isCurrent(each)))
       if (!plan.isFallback(each) || plan.isDue(each)) forgotten.add(each.instance.id);
+
   let isDone: boolean;
   let failure: string | null = null;
   if (isRemoving) {
@@ -123,7 +140,7 @@ function planInstances(plan: Plan): ServiceChange | null {
     const unhealthy = replaceUnhealthy(plan);
     const isAtGoal =
       replicas === null ? planGlobal(plan) : planReplicated(plan, replicas, unhealthy);
-    // A version that has never had an instance is unproven, and must not become the stable one.
+    // A version that has never had an instance is unproven, and must not become the stable version.
     const hasRun = plan.live().length > 0 || stableVersion === version;
     isDone = isAtGoal && hasRun && rollout.state !== 'complete' && rollout.state !== 'rolledBack';
     if (isAtGate) isDone = false;
@@ -132,12 +149,14 @@ function planInstances(plan: Plan): ServiceChange | null {
       if (!isDone && rollout.state === 'progressing') failure = giveUp(plan);
     }
   }
+
   const hasServed =
     !isAtGate &&
     servedVersions.at(-1) !== version &&
     all.some((each) => plan.isCurrent(each) && plan.isAvailable(each));
   const changes = stops.size + forgotten.size + starts.length;
   if (!isDone && !hasServed && failure === null && changes === 0) return null;
+
   const healthy = plan.active().filter(({ state }) => state === 'healthy').length;
   return {
     stop: [...stops.values()],
@@ -154,8 +173,9 @@ const stopUnhealthy = (plan: Plan, each: ObservedInstance): void =>
   plan.stop(each, `it is unhealthy: ${each.instance.status?.message}`, true);
 
 /**
- * Instances that have turned unhealthy are replaced one at a time, because the cause may lie outside
- * them. The next is stopped once its replacement serves, or after `healthyDeadline`. Returns it.
+ * Replaces the instances that have turned unhealthy. They are replaced one at a time, because the
+ * cause may lie outside them, as with a database that is down. The next instance is stopped once
+ * its replacement serves, or after `healthyDeadline`. Returns that next instance.
  */
 function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
   const { replicas, update } = plan.service;
@@ -166,9 +186,12 @@ function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
     .sort((a, b) => since(a) - since(b) || (a.instance.id < b.instance.id ? -1 : 1));
   const next = unhealthy.find((each) => plan.isReplaceable(each)) ?? unhealthy[0];
   if (next === undefined) return undefined;
+
   const serving = active.filter((each) => plan.isServing(each) && !plan.isMoving(each)).length;
   const isReplaced = replicas !== null && serving + unhealthy.length > replicas;
-  // A replacement that keeps failing holds the others back only while all may have the same cause.
+
+  // A replacement that keeps failing delays the other replacements only if no instance is serving,
+  // because all failures may then have the same cause.
   const waitsForCrashLoop = serving === 0 && unhealthy.length > 1;
   const isUnderWay = (each: ObservedInstance): boolean => {
     const { failure, restarts } = each.instance;
@@ -178,6 +201,7 @@ function replaceUnhealthy(plan: Plan): ObservedInstance | undefined {
     if (['unknown', 'failed'].includes(each.state) && !plan.isReplaceable(each)) return false;
     return restarts <= 1 || waitsForCrashLoop;
   };
+
   const isDue = plan.context.nowMs - since(next) >= update.healthyDeadline;
   if (isReplaced || (isDue && !plan.all.some(isUnderWay) && plan.isReplaceable(next)))
     stopUnhealthy(plan, next);
@@ -197,7 +221,10 @@ function describeOverdue({ state, nowMs }: ServiceContext, service: Service): st
   return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${obstacle ?? 'its instances do not stay healthy'}`;
 }
 
-/** Progress of any service in an update group counts for those that wait for it. */
+/**
+ * Whether the rollout has missed its progress deadline. The services of an update group wait for
+ * each other, so progress of any member counts for all members.
+ */
 function isOverdue(plan: Plan): boolean {
   const { context, service } = plan;
   if (!isStalled(plan)) return false;
@@ -208,7 +235,10 @@ function isOverdue(plan: Plan): boolean {
   );
 }
 
-/** The deadline does not run while an instance starts or stops, which has deadlines of its own. */
+/**
+ * Whether this service alone has made no progress within its deadline. That deadline does not apply
+ * while an instance is starting or stopping, because starts and stops have their own deadlines.
+ */
 function isStalled(plan: Plan): boolean {
   const { state } = plan.context;
   const { update } = plan.service;
@@ -221,7 +251,11 @@ function isStalled(plan: Plan): boolean {
   });
 }
 
-/** Whether only replicas are missing that a rollback would not bring, or has failed to bring. */
+/**
+ * Whether an overdue rollout may count as done although replicas are missing. All instances must be
+ * current, and at least as many must be available as a rollback would bring. If the rollout is
+ * itself a rollback, one available instance is enough.
+ */
 function isNoWorse(plan: Plan): boolean {
   const live = plan.live();
   const isRollback = plan.service.rollout.state === 'rollingBack';
@@ -232,11 +266,16 @@ function isNoWorse(plan: Plan): boolean {
   );
 }
 
-/** Returns why the rollout fails, or null if that must wait for the next change. */
+/**
+ * Gives up an overdue rollout. Returns the reason for the failure, or null if instances must be
+ * stopped first, so that the failure has to wait for the next change.
+ */
 function giveUp(plan: Plan): string | null {
   const reason = describeOverdue(plan.context, plan.service);
   plan.starts.length = 0;
-  // Only the end of an instance that waits for a mount proves that it has never started.
+
+  // Stop the instances that are waiting for a mount first, because only the end of such an instance
+  // proves that it has never started.
   const waiting = plan.active().filter(({ instance }) => instance.status?.health === 'waiting');
   if (plan.fallback === null || waiting.length === 0) return reason;
   for (const each of waiting) plan.stop(each, reason, true);

@@ -56,9 +56,9 @@ import { MAX_CHANGES, PATIENCE_MS, type Plan } from './plan.js';
 import { Room } from './room.js';
 import { Spread } from './spread.js';
 
-/** An instance that has not started on its node by then is placed again. */
+/** An instance that is still pending on its chosen node after this long may be placed again. */
 const NODE_PATIENCE_MS = 2000;
-/** For this long, new instances avoid a node on which one has failed. */
+/** For this long, new instances avoid a node on which an instance of the service has failed. */
 const AVOID_MS = 300_000;
 /** The order in which surplus instances are stopped. Available ones come last. */
 const SURPLUS_ORDER = ['pending', 'unknown', 'unhealthy', 'starting', 'healthy'];
@@ -70,21 +70,29 @@ export const planReplicated = (plan: Plan, replicas: number, unhealthy?: Observe
 class ReplicatedPlanner {
   readonly #plan: Plan;
   readonly #byNode: ReadonlyMap<NodeId | null, readonly ObservedInstance[]>;
-  /** The instance whose replacement starts beside it. */
+  /**
+   * The unhealthy instance that keeps running while its replacement starts, if a surge is allowed.
+   */
   readonly #unhealthy: ObservedInstance | undefined;
-  /** The version to start because the desired one has no room, or null. */
+  /** The old version to start because the desired version has no room, or null. */
   readonly #fallback: ServiceVersion | null;
-  /** An exclusive instance never exists beside another, whichever of the two is the exclusive one. */
+  /**
+   * Whether only one instance may exist at a time. That is the case if either the old version or
+   * the new version is exclusive.
+   */
   readonly #isExclusive: boolean;
   readonly #desired: number;
   /** Whether no node could run the desired version even without jobs and old instances. */
   readonly #isHopeless: boolean;
-  /** How many instances of any version to keep: for a hopeless version, no fewer than before. */
+  /**
+   * How many instances of any version to keep. If the desired version is hopeless, this is at least
+   * as many as the old version had.
+   */
   readonly #strength: number;
   readonly #avoided = new Set<NodeId | null>();
   /** The `restarts` that the next instances inherit. */
   readonly #inherited: number[] = [];
-  /** PERF: where pending instances could go instead is looked up once for each version. */
+  /** PERF: caches, for each version, whether pending instances could go to another node. */
   readonly #alternatives = new Map<ServiceVersion, { spread: Spread; hasRoom: boolean }>();
 
   constructor(plan: Plan, replicas: number, unhealthy?: ObservedInstance) {
@@ -95,15 +103,18 @@ class ReplicatedPlanner {
       fallback !== null &&
       !plan.room().fits(null) &&
       !(isExclusive(fallback) && running.some((each) => plan.isCurrent(each)));
+
     this.#plan = plan;
     this.#byNode = groupBy(plan.all, (each) => each.nodeId);
     this.#unhealthy = plan.update.maxSurge > 0 ? unhealthy : undefined;
     this.#fallback = canFallBack ? fallback : null;
+
     const wasExclusive =
       (canFallBack && isExclusive(fallback)) ||
       plan.live().some((each) => isExclusive(plan.versionOf(each)));
     this.#isExclusive = spec.options.exclusive || wasExclusive;
     this.#desired = this.#isExclusive ? Math.min(1, replicas) : replicas;
+
     const fits = (node: NodeEntry): boolean => fitsLater(node, service, spec);
     this.#isHopeless = canFallBack && replicas > 0 && !this.#count([]).nodes.some(fits);
     const old = this.#isHopeless && !isExclusive(fallback as ServiceVersion) ? fallback : null;
@@ -116,12 +127,14 @@ class ReplicatedPlanner {
     const desired = this.#desired;
     plan.minHealthy = this.#getMinHealthy();
     this.#giveUpSilent();
+
     for (const each of plan.active())
       if (each.state === 'pending' && this.#isMisplaced(each)) {
         plan.stop(each, 'it is placed again');
         this.#avoided.add(each.nodeId);
         this.#inherited.push(each.instance.restarts);
       }
+
     const spare = plan.service.dataNodeIds.slice(
       Math.max(this.#strength, plan.service.replicas ?? 0),
     );
@@ -134,6 +147,7 @@ class ReplicatedPlanner {
     const failed = plan.all.filter((each) => each.state === 'failed' && plan.isCurrent(each));
     for (const { instance } of failed.splice(Math.max(0, desired - kept.length)))
       plan.forgotten.add(instance.id);
+
     this.#scaleDown(kept, kept.length - desired);
     this.#stopOutdated(plan.active().filter((each) => !isKept(each)));
     if (this.#fallback !== null) this.#startFallback(this.#fallback);
@@ -141,6 +155,7 @@ class ReplicatedPlanner {
       kept.filter((each) => !plan.stops.has(each)),
       failed,
     );
+
     const live = plan.live();
     return (
       live.length === desired &&
@@ -166,6 +181,7 @@ class ReplicatedPlanner {
   #giveUpSilent(): void {
     const plan = this.#plan;
     if (plan.silent.length === 0) return;
+
     const serving = plan.all.filter((each) => plan.isAvailable(each) && !plan.isMoving(each));
     const isAlone = this.#isExclusive && !this.#isHopeless;
     const needed = isAlone ? 0 : Math.max(0, this.#strength - serving.length);
@@ -173,9 +189,13 @@ class ReplicatedPlanner {
     for (const each of newestFirst.slice(needed)) plan.stop(each, `node ${each.nodeId} was lost`);
   }
 
-  /** Stops those that serve least, and then those in the most crowded places. */
+  /**
+   * Stops `count` instances, and removes them from `kept`. The instances that serve least go first,
+   * and among equals, the instances in the most crowded zones and nodes.
+   */
   #scaleDown(kept: ObservedInstance[], count: number): void {
     if (count <= 0) return;
+
     const plan = this.#plan;
     const rank = (each: ObservedInstance): number =>
       plan.isAvailable(each) ? SURPLUS_ORDER.length : SURPLUS_ORDER.indexOf(each.state);
@@ -195,6 +215,7 @@ class ReplicatedPlanner {
       const isStandIn = plan.isFallback(each) && !plan.isMoving(each);
       if (!isStandIn || plan.room().fitsInstead(each)) plan.stopOutdated(each);
     }
+
     const inState = (state: string) => outdated.filter((each) => each.state === state);
     const [healthy, unhealthy] = [inState('healthy'), inState('unhealthy')];
     const stopsFirst = this.#isExclusive || plan.isSingleWriter;
@@ -202,14 +223,16 @@ class ReplicatedPlanner {
       stopsFirst && this.#strength === this.#desired ? plan.minHealthy : this.#strength;
     const moving = healthy.filter((each) => plan.isMoving(each));
     const staying = healthy.filter((each) => !plan.isMoving(each));
+
     this.#stopDownTo(unhealthy, plan.minHealthy, plan.active(unhealthy).length);
     this.#stopDownTo(moving, minInDrain);
     this.#stopDownTo(staying, plan.minHealthy);
   }
 
   /**
-   * Stops candidates while more than `min` instances serve, counting `others` too. Unless its
-   * replacement already serves, an instance is stopped only if that fits into the room then.
+   * Stops instances from `given` for as long as more than `min` instances are serving. `others` is
+   * a number of further instances to count as serving. An instance is stopped only if its
+   * replacement is already serving, or will have room after the stop.
    */
   #stopDownTo(given: readonly ObservedInstance[], min: number, others = 0): void {
     const plan = this.#plan;
@@ -219,12 +242,14 @@ class ReplicatedPlanner {
     let serving = healthy.filter((each) => plan.isServing(each) || plan.isMoving(each)).length;
     serving += others;
     if (candidates.length === 0 || serving <= min) return;
+
     const room = new Room(plan.context.state, plan.service, plan.version);
     for (const each of plan.live())
       if (each.state === 'stopping' || plan.stops.has(each)) room.free(each);
     const placed = active.filter(({ state }) => state !== 'pending').length;
     for (let left = Math.min(this.#desired - placed, MAX_CHANGES); left > 0 && room.take(); )
       left--;
+
     const hasReplacement = (each: ObservedInstance): boolean =>
       room.fitsInstead(each) || (plan.isMoving(each) && plan.isReplaceable(each));
     const spread = this.#count(healthy);
@@ -232,9 +257,10 @@ class ReplicatedPlanner {
       const isSurplus = serving > this.#strength;
       const choice = isSurplus ? candidates : candidates.filter(hasReplacement);
       if (choice.length === 0) return;
-      // Of surplus instances, first those that make room for the next replacement.
+      // Among surplus instances, first stop those whose end makes room for the next replacement.
       const each = findFirst(choice, spread, (one) => Number(isSurplus && !room.fitsInstead(one)));
       candidates.splice(candidates.indexOf(each), 1);
+
       const mustMove = !isSurplus && !room.fitsInPlaceOf(each);
       const nextNodeId = mustMove ? this.#findNextNode(room, spread) : undefined;
       plan.stopOutdated(each, nextNodeId);
@@ -243,7 +269,10 @@ class ReplicatedPlanner {
     }
   }
 
-  /** A node with room both now and after what `room` counts on; if possible, one with a preflight. */
+  /**
+   * Finds a node for a replacement. The node must have room both now, and after the stops and
+   * starts that `room` assumes. A node that has a preflight is preferred.
+   */
   #findNextNode(room: Room, spread: Spread): NodeId | undefined {
     const checked = new Set(this.#plan.service.preflights?.map(({ nodeId }) => nodeId));
     return spread.nodes
@@ -252,7 +281,10 @@ class ReplicatedPlanner {
       .sort((a, b) => Number(checked.has(b)) - Number(checked.has(a)) || spread.compare(a, b))[0];
   }
 
-  /** Replaces lost instances by the old version. Pending ones of the new version give way. */
+  /**
+   * Replaces lost instances with instances of the old version. Pending instances of the new version
+   * are stopped if they are in the way.
+   */
   #startFallback(fallback: ServiceVersion): void {
     const plan = this.#plan;
     const isWaiting = (each: ObservedInstance) => each.state === 'pending' && plan.isCurrent(each);
@@ -261,14 +293,17 @@ class ReplicatedPlanner {
     const failed = plan.all.filter((each) => each.state === 'failed' && plan.isFallback(each));
     const due = failed.filter((each) => plan.isDue(each));
     const intact = placed.filter((each) => each !== this.#unhealthy && !each.instance.failure);
+
     const count = Math.min(
       this.#strength - intact.length - (failed.length - due.length),
       this.#strength + this.#maxSurge - placed.length,
     );
     if (count <= 0 || !plan.room(fallback).fits(null)) return;
+
     const room = this.#desired + this.#maxSurge - placed.length - count;
     for (const each of waiting.slice(plan.isSingleWriter ? 0 : Math.max(0, room)))
       plan.stop(each, `version ${fallback.number} runs until there is room for it`);
+
     const inherited = due.map(({ instance }) => instance.restarts + 1);
     for (const place of this.#place(fallback, count, intact))
       plan.starts.push({ ...place, version: fallback.number, restarts: inherited.pop() ?? 0 });
@@ -287,13 +322,15 @@ class ReplicatedPlanner {
     const looping = failing.filter(
       ({ instance }) => instance.restarts > 0 && !wasStable(instance, plan.context.nowMs),
     ).length;
+
     const count = Math.min(
       this.#desired - kept.length - looping - (failed.length - due.length),
       this.#desired + this.#maxSurge - this.#counted().length - plan.starts.length,
     );
     if (count <= 0 || (plan.starts.length > 0 && plan.isSingleWriter)) return;
-    // Beside an instance on a lost node, an exclusive one would not be alone.
+    // An instance on a lost node may still be running, so an exclusive instance must not start yet.
     if (this.#isExclusive && plan.silent.length > 0) return;
+
     const places = this.#place(plan.version, count, kept);
     const inherited = this.#inherited;
     for (const { instance } of due.slice(0, places.length)) {
@@ -302,6 +339,7 @@ class ReplicatedPlanner {
     }
     const replaced = failing.length - looping + Number(this.#unhealthy !== undefined);
     for (let left = replaced; left > 0; left--) inherited.unshift(1);
+
     for (const place of places)
       plan.starts.push({ ...place, version: plan.version.number, restarts: inherited.pop() ?? 0 });
   }
@@ -313,17 +351,22 @@ class ReplicatedPlanner {
     const dataNodeIds = getDataNodeIds(service, version);
     const count = Math.min(wanted, plan.maxStarts);
     const spread = this.#count(beside, version);
+
     for (const { nodeId, at } of service.failures)
       if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
+
     const hasPort = listPortKinds(version.template).length > 0;
     if (hasPort && spread.nodes.length === 0) return [];
-    // With a choice of nodes, a static port waits for the first that has room.
+    // If there is a choice of nodes, an instance with a static port is not pinned, so that it can
+    // take the first node that has room.
     const method = hasPort && spread.feasibleNodes.length <= count ? 'pin' : 'place';
+
     if (!plan.isSingleWriter && !isSingleWriter(version)) {
       const places = this.#takeVacant(version, count, spread);
       while (places.length < count) places.push(spread[method](this.#avoided));
       return places;
     }
+
     const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
     const places: Place[] = [];
     let maxNew = count;
@@ -331,6 +374,7 @@ class ReplicatedPlanner {
       const own = plan.live().filter((each) => plan.versionOf(each) === version);
       const occupied = new Set([...dataNodeIds, ...own.map(({ nodeId }) => nodeId)]);
       maxNew = this.#strength - occupied.size;
+
       for (const each of plan.all)
         if (each.state === 'failed' && plan.isCurrent(each) && !plan.isDue(each))
           if (dataNodeIds.includes(each.nodeId as NodeId)) taken.add(each.nodeId);
@@ -339,6 +383,7 @@ class ReplicatedPlanner {
           places.push({ nodeId, zone: null });
       for (const nodeId of dataNodeIds) taken.add(nodeId);
     }
+
     spread.exclude(taken);
     for (; maxNew > 0 && places.length < count && spread.nodes.length > 0; maxNew--) {
       places.push(spread.pin(this.#avoided));
@@ -347,7 +392,10 @@ class ReplicatedPlanner {
     return places;
   }
 
-  /** Returns up to `max` replicas that have no instance to their places. A surge has none. */
+  /**
+   * Picks up to `max` of the service's places that have no instance, so that replicas return to
+   * their own nodes. A surge instance has no such place.
+   */
   #takeVacant(version: ServiceVersion, max: number, spread: Spread): Place[] {
     const plan = this.#plan;
     const { places = [], rollout, stableVersion } = plan.service;
@@ -355,10 +403,12 @@ class ReplicatedPlanner {
     const count = Math.min(max, this.#strength - staying.length);
     const hasPort = listPortKinds(version.template).length > 0;
     const isFreeToMove = rollout.state === 'progressing' && (!hasPort || stableVersion === null);
+
     const taken: Place[] = [];
     for (const { nodeId } of places) {
       const here = this.#byNode.get(nodeId) ?? [];
-      // One broken node must not fail a rollout, so a version that cannot start tries another.
+      // One broken node must not fail a rollout, so a version that cannot start on its node tries
+      // another node.
       const isSkipped = (each: ObservedInstance): boolean =>
         each.state === 'failed' &&
         plan.versionOf(each) === version &&
@@ -366,6 +416,7 @@ class ReplicatedPlanner {
         (!plan.isDue(each) ||
           keepsFailing(each) ||
           (isFreeToMove && !each.instance.status?.wasHealthy));
+
       let vacant = this.#countVacant(nodeId) - here.filter(isSkipped).length;
       vacant -= plan.starts.filter((each) => each.nodeId === nodeId).length;
       for (; vacant > 0 && taken.length < count && this.#canReturn(version, nodeId); vacant--) {
@@ -377,7 +428,10 @@ class ReplicatedPlanner {
     return taken;
   }
 
-  /** Negative if the node has more active instances than places. */
+  /**
+   * Counts the service's places on the node that have no active instance. The result is negative if
+   * the node has more active instances than places.
+   */
   #countVacant(nodeId: NodeId): number {
     const { context, service } = this.#plan;
     const places = context.state.services.placesOn(nodeId).get(service.id);
@@ -412,18 +466,21 @@ class ReplicatedPlanner {
     const { id, nodeId, zone, createdAt } = each.instance;
     const version = plan.versionOf(each);
     const dataNodeIds = getDataNodeIds(plan.service, version);
+
     if (nodeId !== null && dataNodeIds.includes(nodeId)) return false;
     if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
     if (findStartBlocker(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
     if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
     if (nodeId !== null && this.#countVacant(nodeId) >= 0 && this.#canReturn(version, nodeId))
       return false;
+
     const isPinned = plan.isSingleWriter || listPortKinds(version.template).length > 0;
     if (nodeId === null ? zone === null : !isPinned) return nodeId !== null;
+
     let found = this.#alternatives.get(version);
     if (found === undefined) {
       const spread = this.#count([], version);
-      // An instance that is always pinned to a node is placed again only if another has room.
+      // An instance that is always pinned to a node is placed again only if another node has room.
       if (plan.isSingleWriter)
         spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
       found = { spread, hasRoom: spread.findNode(new Set()) !== null };
@@ -433,7 +490,10 @@ class ReplicatedPlanner {
   }
 }
 
-/** The instance of the lowest rank; among those, the newest in the most crowded place. Uncounts it. */
+/**
+ * Picks the instance with the lowest rank. Ties go to the most crowded zone and node, and then to
+ * the newest instance. The picked instance is subtracted from the counts in `spread`.
+ */
 function findFirst(
   instances: readonly ObservedInstance[],
   spread: Spread,

@@ -20,7 +20,7 @@ import {
 } from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 
-/** What the leader knows beside the state, for one pass over the services. */
+/** The state, and what else the leader knows, for one pass over the services. */
 export interface ServiceContext {
   readonly state: ClusterState;
   readonly nowMs: number;
@@ -28,13 +28,13 @@ export interface ServiceContext {
   readonly outageEndedAt: number;
   readonly pausedAt: number;
   isConnected(nodeId: NodeId): boolean;
-  /** Whether the disk of its volumes is nearly full. */
+  /** Whether the disk that holds the node's volumes is nearly full. */
   hasLowDisk?(nodeId: NodeId): boolean;
   /** The loads of the nodes that this pass has chosen so far. */
   readonly loads: Map<NodeEntry, NodeLoad>;
 }
 
-/** Counts instances by zone and by node, and chooses the place of the next one. */
+/** Counts instances by zone and by node, and chooses the place of the next instance. */
 export class Spread {
   readonly #context: ServiceContext;
   readonly #spec: TaskSpec;
@@ -80,8 +80,9 @@ export class Spread {
   }
 
   /**
-   * Negative if the first node is the better one: by the instances in its zone, its private
-   * dependencies, its own instances, and then by whether it has a place of the service.
+   * Returns a negative number if the first node is better. The better node has fewer instances in
+   * its zone. Ties go to the node that lacks fewer private dependencies, then to the node with
+   * fewer instances, and then to a node on which the service has a place.
    */
   compare(a: NodeId | null, b: NodeId | null): number {
     const inZone = (id: NodeId | null): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
@@ -95,11 +96,15 @@ export class Spread {
     );
   }
 
-  /** The least crowded node that has room now, or null. It avoids some, if it has a choice. */
+  /**
+   * Returns the least crowded node that has room now, or null. A node in `avoided` is chosen only
+   * if no other node has room.
+   */
   findNode(avoided: ReadonlySet<NodeId | null>): NodeEntry | null {
     const { state, loads, isConnected, nowMs } = this.#context;
     const slots = (node: NodeEntry): number => (loads.get(node) ?? node).used.slots;
-    // One failure is no reason to leave the dependencies, without which it cannot work at all.
+    // A node that has all private dependencies is never avoided. One failure is no reason to move
+    // away from dependencies without which the instance cannot work at all.
     const isAvoided = ({ id }: NodeEntry): boolean =>
       avoided.has(id) && (this.#dependencies.length === 0 || this.#countMissing(id) > 0);
     const compare = (a: NodeEntry, b: NodeEntry): number =>
@@ -107,6 +112,7 @@ export class Spread {
       this.compare(a.id, b.id) ||
       slots(a) / a.capacity.slots - slots(b) / b.capacity.slots ||
       a.session - b.session;
+
     let best: NodeEntry | null = null;
     for (const node of this.nodes)
       if (
@@ -119,7 +125,10 @@ export class Spread {
     return best;
   }
 
-  /** Whether a node has room now in a zone that has fewer instances than that of this node. */
+  /**
+   * Whether the best node with room is in a zone that has fewer instances than the zone of
+   * `nodeId`.
+   */
   hasEmptierZone(nodeId: NodeId): boolean {
     const best = this.#label === null ? null : this.findNode(new Set());
     const count = (id: NodeId): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
@@ -130,6 +139,7 @@ export class Spread {
   place(avoided: ReadonlySet<NodeId | null>): Place {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
+
     const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
     const zones = this.#label === null ? [] : this.feasibleZones;
     const zone = zones.reduce((a, b) => (count(b) < count(a) ? b : a), zones[0] ?? '') || null;
@@ -138,12 +148,14 @@ export class Spread {
   }
 
   /**
-   * Chooses one of `nodes`, which must not be empty. Without room anywhere, the instance waits for
-   * one node, because the scheduler could put it beside another writer.
+   * Places an instance on one of `nodes`, which must not be empty. Even if no node has room, the
+   * instance is pinned to a node and waits there. Otherwise the scheduler could put it beside
+   * another writer.
    */
   pin(avoided: ReadonlySet<NodeId | null>): Place {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
+
     const nodes = this.nodes.toSorted((a, b) => this.compare(a.id, b.id));
     const later = nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each)));
     return this.#placeOn(later ?? (nodes[0] as NodeEntry));
@@ -172,8 +184,9 @@ export class Spread {
 }
 
 /**
- * How many such instances fit beside those of other services, up to `max`, and at most `perNode` on
- * a node. Ordinary tasks do not count, because they end. Adds the instances to `loads`.
+ * Counts how many instances of `spec` fit beside the instances of other services, up to `max` in
+ * total and `perNode` on each node. Ordinary tasks are ignored, because they will end. The counted
+ * instances are added to `loads`.
  */
 export function fitInstances(
   nodes: readonly NodeEntry[],

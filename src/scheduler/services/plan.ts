@@ -29,33 +29,49 @@ import { volumesOf } from '../../model/volume.js';
 import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
 
-/** Limits of one change. Each start looks at every node. */
+/**
+ * These limit the size of one change. Starts are also limited by the number of nodes, because each
+ * start needs a look at every node.
+ */
 export const MAX_CHANGES = 256;
 const MAX_NODE_VISITS = 50_000;
 export const getMaxStarts = ({ nodes }: ClusterState): number =>
   Math.min(MAX_CHANGES, Math.ceil(MAX_NODE_VISITS / nodes.size));
-/** After errors, Traefik does not poll for up to 21 s, so it would not notice an unlisting. */
+/**
+ * After an outage of the managers, instances that a proxy may know are not stopped for this long.
+ * After errors, Traefik does not poll for up to 21 s, so it would not notice that an instance is no
+ * longer listed.
+ */
 const HOLD_AFTER_OUTAGE_MS = 30_000;
-/** An instance that is pending for this long lacks room. */
+/** An instance that has been pending for this long is assumed to lack room. */
 export const PATIENCE_MS = 5000;
 
-/** One change of a service while it is being planned, and what its rules need to know. */
+/**
+ * Collects one change of a service while the change is being planned, and holds the facts that the
+ * planning rules need.
+ */
 export class Plan {
   readonly context: ServiceContext;
   readonly service: Service;
-  /** Whether a newer version is held. Then no healthy instance is stopped for an update. */
+  /**
+   * Whether a newer version is held at its gate. If so, no healthy instance is stopped for an
+   * update.
+   */
   readonly isAtGate: boolean;
   readonly version: ServiceVersion;
   readonly spec: TaskSpec;
-  /** Without `silent`. */
+  /** All instances of the service, except for those in `silent`. */
   readonly all: readonly ObservedInstance[];
-  /** Instances on lost nodes. A replicated single writer is not among them: it keeps its place. */
+  /**
+   * The instances on lost nodes. An instance of a replicated single writer is not included, because
+   * it keeps its place and is not replaced elsewhere.
+   */
   readonly silent: readonly ObservedInstance[];
-  /** The version that replaces lost instances while the desired one has no room, or null. */
+  /** The version that replaces lost instances while the desired version has no room, or null. */
   readonly fallback: ServiceVersion | null;
   /**
-   * Whether the desired version, or one that still has an instance, has a mount for a single writer.
-   * Then there is no surge, and no instance starts on a node that has another.
+   * Whether the desired version, or any version that still has an instance, has a single-writer
+   * mount. If so, there is no surge, and no instance starts on a node that has another instance.
    */
   readonly isSingleWriter: boolean;
   readonly update: Service['update'];
@@ -63,7 +79,7 @@ export class Plan {
   readonly stops = new Map<ObservedInstance, ServiceChange['stop'][number]>();
   readonly forgotten = new Set<TaskId>();
   readonly starts: InstancePlacement[] = [];
-  /** How many must stay healthy, if that many are. */
+  /** How many instances must stay healthy, provided that so many are healthy now. */
   minHealthy = 0;
   #isUnchecked: boolean | undefined;
   readonly #rooms = new Map<ServiceVersion, Room>();
@@ -75,17 +91,21 @@ export class Plan {
     this.isAtGate = isAtGate;
     this.version = getVersion(service);
     this.spec = toInstanceSpec(service, this.version);
+
     const observed = observeAll(state, service.id);
     const isSilent = (each: ObservedInstance): boolean =>
       each.state === 'unknown' && !(service.replicas && isSingleWriter(this.versionOf(each)));
     this.all = observed.filter((each) => !isSilent(each));
     this.silent = observed.filter(isSilent);
     this.fallback = service.isRemoving ? null : findFallback(service);
+
     const live = this.live();
     this.isSingleWriter =
       isSingleWriter(this.version) || live.some((each) => isSingleWriter(this.versionOf(each)));
     const update = this.isSingleWriter ? withoutSurge(service.update) : service.update;
-    // An update that has made room for itself by stopping instances is undone in the same way.
+
+    // If an update has made room for itself by stopping instances first, its rollback may need to
+    // do the same, even though the old version has `maxUnavailable` 0.
     const mustGiveWay =
       update.maxUnavailable === 0 &&
       live.some((each) => this.lacksRoom(each)) &&
@@ -95,6 +115,7 @@ export class Plan {
           this.versionOf(each).settings.update.maxUnavailable > 0,
       );
     this.update = mustGiveWay ? { ...update, maxUnavailable: 1 } : update;
+
     this.maxStarts = hasRoomForInstance(state, this.spec) ? getMaxStarts(state) : 0;
   }
 
@@ -112,14 +133,19 @@ export class Plan {
     );
   }
 
-  /** It has no effect on an instance that a proxy may have listed since before an outage. */
+  /**
+   * Adds the stop of an instance to the change. Shortly after an outage, this does nothing if a
+   * proxy may have listed the instance since before the outage (HOLD_AFTER_OUTAGE_MS).
+   */
   stop(each: ObservedInstance, reason: string, isFailure = false): void {
     if (this.stops.has(each) || this.stops.size >= 2 * MAX_CHANGES) return;
+
     const { id, status, createdAt } = each.instance;
     const { nowMs, outageEndedAt } = this.context;
     const isHeld = nowMs < outageEndedAt + HOLD_AFTER_OUTAGE_MS && createdAt < outageEndedAt;
     if (isHeld && status?.wasHealthy)
       if (Object.keys(status.ports).length > 0 || this.#isRemovedWithDependent()) return;
+
     this.stops.set(each, {
       id,
       reason,
@@ -129,7 +155,11 @@ export class Plan {
     });
   }
 
-  /** Then it must not stop sooner than that dependent, which may have ports. PERF: O(services). */
+  /**
+   * Whether this service is being removed together with a service that depends on it. If so, this
+   * service must not stop before the dependent, whose stop may be delayed because it has ports.
+   * PERF: O(services).
+   */
   #isRemovedWithDependent(): boolean {
     const { id, isRemoving } = this.service;
     const { byId } = this.context.state.services;
@@ -139,7 +169,10 @@ export class Plan {
     );
   }
 
-  /** `nextNodeId` has room for its replacement, if its own node has none. */
+  /**
+   * Stops an instance that is outdated or must leave its node, unless the stop has to wait. If the
+   * instance's own node has no room for the replacement, `nextNodeId` names a node that has.
+   */
   stopOutdated(each: ObservedInstance, nextNodeId?: NodeId): void {
     const { state, nowMs } = this.context;
     // During a pause no replacement would start.
@@ -148,6 +181,7 @@ export class Plan {
     if (this.isAtGate && each.state === 'healthy' && !this.isMoving(each) && !hasOldAddress) return;
     if (each.state === 'healthy' && findAwaitedMember(state, this.service.id, nowMs)) return;
     if (each.state === 'healthy' && this.#awaitsPreflight(each)) return;
+
     const update = hasOldAddress
       ? 'the address in one of its references has changed'
       : `version ${this.service.version} replaces it`;
@@ -155,12 +189,17 @@ export class Plan {
       ? `its application moves to node ${this.service.applicationNodeId}`
       : `node ${each.nodeId} is draining`;
     this.stop(each, this.isMoving(each) ? move : update);
+
     const stop = this.stops.get(each);
     if (stop?.isHealthy)
       this.stops.set(each, { ...stop, needsGroup: true, ...(nextNodeId && { nextNodeId }) });
   }
 
-  /** In a drain, only an exclusive instance stops before its replacement serves. */
+  /**
+   * Whether the instance must keep running until the preflights have passed. An instance that is
+   * leaving its node need not wait unless it is exclusive, because only an exclusive instance stops
+   * before its replacement serves.
+   */
   #awaitsPreflight(each: ObservedInstance): boolean {
     if (this.isMoving(each) && !this.versionOf(each).template.task.exclusive) return false;
     this.#isUnchecked ??= listUncheckedNodes(this.context.state, this.service).length > 0;
@@ -185,7 +224,10 @@ export class Plan {
     return getVersion(this.service, instance.version);
   }
 
-  /** An instance that has found another image under the tag than its version's first is not. */
+  /**
+   * Whether the instance runs the desired version with current references. A tag can move, so an
+   * instance is also outdated if it runs another image than its version has pinned.
+   */
   isCurrent({ instance }: ObservedInstance): boolean {
     if (hasOutdatedReference(this.service, instance)) return false;
     const { version, imageDigest } = instance;
@@ -197,7 +239,10 @@ export class Plan {
     return instance.version === this.fallback?.number;
   }
 
-  /** Whether it must leave its node. One with data there cannot, and an adopted one need not. */
+  /**
+   * Whether the instance must leave its node. An instance with data on the node cannot leave, and
+   * an instance that the node's next worker will adopt does not need to.
+   */
   isMoving(each: ObservedInstance): boolean {
     const { nodes, tasks } = this.context.state;
     if (each.nodeId === null) return false;
@@ -210,7 +255,9 @@ export class Plan {
     );
   }
 
-  /** Whether its application has another node. */
+  /**
+   * Whether the service's application runs on a single node, and the instance is not on that node.
+   */
   #isApart({ nodeId }: ObservedInstance): boolean {
     return (this.service.applicationNodeId ?? nodeId) !== nodeId;
   }
@@ -219,7 +266,10 @@ export class Plan {
     return isAvailable(this.service, each, this.context.nowMs);
   }
 
-  /** Whether an update may count on it. Only new instances must first prove themselves. */
+  /**
+   * Whether an update may count the instance as serving. A current instance must have become
+   * available, whereas an old instance only needs to be healthy.
+   */
   isServing(each: ObservedInstance): boolean {
     return this.isCurrent(each) ? this.isAvailable(each) : each.state === 'healthy';
   }

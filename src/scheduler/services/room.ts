@@ -18,12 +18,19 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 
-/** Where an instance of one version fits beside all that runs now, and where after a stop. */
+/**
+ * Tells on which nodes an instance of one version fits, either beside everything that is running
+ * now, or after another instance has stopped. `free` and `take` let a planner try out stops and
+ * starts without changing the state.
+ */
 export class Room {
   readonly #state: ClusterState;
   readonly #spec: TaskSpec;
   readonly nodes: ReadonlyMap<NodeId | null, NodeEntry>;
-  /** The nodes on which the replacement of an instance must run too. null for all. */
+  /**
+   * An instance on one of these nodes must be replaced on the same node. Null means that this holds
+   * for all nodes, as it does for a global service.
+   */
   readonly #fixedNodeIds: readonly (NodeId | null)[] | null;
   readonly #portNodeIds: ReadonlySet<NodeId | null>;
   /** The loads that `free` and `take` have changed. */
@@ -37,6 +44,7 @@ export class Room {
     const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
     this.#state = state;
     this.#spec = toInstanceSpec(service, version);
+
     // A static port stays on its node through an update, if the version will fit there.
     const staysOn = ({ nodeId }: ReplicaPlaces): NodeId | [] =>
       listPortKinds(version.template).length > 0 && this.nodes.has(nodeId) ? nodeId : [];
@@ -49,20 +57,26 @@ export class Room {
     this.#portNodeIds = new Set(service.places?.flatMap(staysOn));
   }
 
-  /** Whether it fits on this node or, with null, on any. */
+  /** Whether an instance fits on this node, or on any node if `nodeId` is null. */
   fits(nodeId: NodeId | null): boolean {
     const node = nodeId === null ? this.#findVacant() : this.nodes.get(nodeId);
     return node != null && canPlace(node, this.#spec, this.#loads.get(node));
   }
 
-  /** Whether the replacement of this instance fits once it has ended. */
+  /**
+   * Whether the replacement of this instance will fit, on any node that it may use, once this
+   * instance has ended.
+   */
   fitsInstead(each: ObservedInstance): boolean {
     const mayMove =
       this.#fixedNodeIds?.includes(each.nodeId) === false && !this.#portNodeIds.has(each.nodeId);
     return (mayMove && this.fits(null)) || this.fitsInPlaceOf(each);
   }
 
-  /** Whether it fits on the node of this instance once that has ended. */
+  /**
+   * Whether the replacement of this instance will fit on the same node, once this instance has
+   * ended.
+   */
   fitsInPlaceOf(each: ObservedInstance): boolean {
     const node = this.nodes.get(each.nodeId);
     if (node === undefined) return false;
@@ -78,7 +92,7 @@ export class Room {
     return !hasAmounts(subtractAmounts(needed, subtractAmounts(places.room, places.awaited)));
   }
 
-  /** Counts on the end of this instance. */
+  /** Assumes from now on that this instance has ended, so that its room counts as free. */
   free(each: ObservedInstance): void {
     const node = this.nodes.get(each.nodeId);
     if (node === undefined) return;
@@ -86,11 +100,15 @@ export class Room {
     if (this.#vacant === null && this.fits(node.id)) this.#vacant = node;
   }
 
-  /** Sets room aside for one instance, if it may run anywhere. Returns whether it did. */
+  /**
+   * Sets room aside for one instance, unless instances are tied to their nodes. Returns whether
+   * room was set aside.
+   */
   take(nodeId: NodeId | null = null): boolean {
     if (this.#fixedNodeIds?.length !== 0) return false;
     const node = this.nodes.get(nodeId) ?? this.#findVacant();
     if (node === null) return false;
+
     const load = copyLoad(node, this.#loads.get(node));
     addUsage(load, this.#spec, 1);
     this.#loads.set(node, load);

@@ -11,10 +11,11 @@ import type { WallTime } from '../../model/time.js';
 import type { ApplyContext } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 
-/** Adds a token, unless it exists already. Deletes expired ones that have no schedules. */
+/** Adds a token, unless it exists already. Also deletes expired tokens that no schedule uses. */
 export function putToken({ state, index }: ApplyContext, token: Token): Outcome {
   const { tokens } = state.access;
   const date = toWallTime(state.clockSegments, state.nowMs);
+
   const expired = new Set<string>();
   for (const { id, expiresAt } of tokens.values())
     if (expiresAt !== null && expiresAt <= date) expired.add(id);
@@ -24,6 +25,7 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
   // Marked before the checks, because expired tokens stay deleted even if the new one is rejected.
   state.dirty.access = true;
+
   if (!tokens.has(token.id)) {
     for (const { id, name } of tokens.values())
       if (name === token.name && !expired.has(id)) return { code: 'tokenNameConflict', name };
@@ -34,7 +36,10 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   return { code: 'ok', revision: index };
 }
 
-/** A remaining admin token must stay valid for this long, or as long as the removed one. */
+/**
+ * An admin token may be removed only if another admin token stays valid for this long, or for as
+ * long as the removed token would have.
+ */
 const ADMIN_MARGIN_MS = 86_400_000;
 
 /** Never removes the last admin token, because nobody could create new tokens without it. */
@@ -44,6 +49,7 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
   if (token === undefined) return { code: 'tokenNotFound', id };
   if (isLastAdmin(token, tokens.values(), toWallTime(state.clockSegments, state.nowMs)))
     return { code: 'lastAdmin', name: token.name };
+
   tokens.delete(id);
   state.recorder.record('token', token.name, token.role, null);
   for (const owner of nodeOwners.values())
@@ -55,8 +61,10 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
 function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
   const getExpiry = ({ expiresAt }: JoinToken): number => expiresAt ?? Number.POSITIVE_INFINITY;
   if (token.role !== 'admin' || getExpiry(token) <= date) return false;
-  // An agent replaces its token, and that of a removed agent must end in any case.
+  // An agent's token is not protected. A running agent replaces its token, and the token of a
+  // removed agent must be revoked in any case.
   if (token.manager !== undefined) return false;
+
   const minExpiry = Math.min(getExpiry(token), date + ADMIN_MARGIN_MS);
   for (const other of tokens)
     if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry)
@@ -88,6 +96,7 @@ export function setRecoveryKey({ state, index }: ApplyContext, publicKey: string
     for (const { last, ...record } of [...state.volumes.backups.values()])
       if (last !== null)
         state.volumes.putBackups({ ...record, last: { ...last, needsOldKey: true } });
+
   state.access.recoveryKey = publicKey;
   state.dirty.access = true;
   return { code: 'ok', revision: index };
@@ -107,9 +116,11 @@ function updateLogins(
 ): Outcome {
   const token = state.access.tokens.get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
+
   const date = toWallTime(state.clockSegments, state.nowMs);
   const valid = token.logins?.filter(({ expiresAt }) => expiresAt > date) ?? [];
   state.access.tokens.set(id, { ...token, logins: update(valid) });
+
   state.recorder.record('token', token.name, token.role, token.role);
   state.dirty.access = true;
   return { code: 'ok', revision: index };

@@ -2,7 +2,10 @@ import type { NodeId } from '../../model/ids.js';
 import type { ApplyContext } from '../state/state.js';
 import { putService } from './rollouts.js';
 
-/** Stores an application's node in all its services: null until one is chosen, undefined for any. */
+/**
+ * Stores an application's node in all of its services. `nodeId` is null while the node has yet to
+ * be chosen, and undefined if the services may run on any node.
+ */
 export function setApplicationNode(
   context: ApplyContext,
   name: string,
@@ -13,12 +16,14 @@ export function setApplicationNode(
     .filter((each) => each.application === name && each.applicationNodeId !== nodeId)
     .sort((a, b) => (a.id < b.id ? -1 : 1));
   if (changed.length === 0) return;
+
   for (const { applicationNodeId: _, ...service } of changed)
     putService(
       context,
       { ...service, ...(nodeId !== undefined && { applicationNodeId: nodeId }) },
       false,
     );
+
   queues.observer?.applicationMoved();
   context.placeable = true;
 }

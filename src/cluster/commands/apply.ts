@@ -16,10 +16,12 @@ import { advanceGraph } from './workflows.js';
 export type { ApplyResult, ClusterEvent, RecordLookup } from '../state/state.js';
 
 /**
- * Applies the commands of one log entry. It is pure and deterministic, and gives every command an
- * outcome. It throws only if the state itself is broken. `index` is the log index of the batch and
- * becomes the revision. After a throw, `progress.position` is the command that was being applied,
- * counted from 1: it is 0 before the first, and one more than their number after the last.
+ * Applies the commands of one log entry. This function is pure and deterministic, and gives every
+ * command an outcome. It throws only if the state itself is broken. `index` is the log index of the
+ * batch, and becomes the revision.
+ *
+ * After a throw, `progress.position` tells which command was being applied, counted from 1. In a
+ * batch of three commands, 0 means before the first command, and 4 means after the last.
  */
 export function applyBatch(
   state: ClusterState,
@@ -31,6 +33,7 @@ export function applyBatch(
   invariant(index > state.revision, 'a batch is applied once, and in order', index, state.revision);
   state.revision = index;
   if (batch.at > state.nowMs) state.nowMs = batch.at;
+
   const submitted = { at: state.nowMs, revision: index };
   const context: ApplyContext = {
     state,
@@ -44,23 +47,27 @@ export function applyBatch(
   };
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
+
   failOverdueTasks(context);
   endDueWaits(context);
   advanceNodes(context);
   state.uniqueKeys.purgeExpired(state.nowMs, MAX_EXPIRED_KEYS_PER_BATCH);
   if (releaseDue(state.queues, state.nowMs)) context.placeable = true;
+
   const outcomes: Outcome[] = [];
   for (const command of batch.commands) {
     progress.position += 1;
     outcomes.push(applyCommand(context, command));
   }
   progress.position += 1;
+
   correctTasks(context);
   advanceGraph(context);
   deleteDroppedHistories(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
   releaseStatuses(context);
+
   return { outcomes, events: context.events };
 }
 

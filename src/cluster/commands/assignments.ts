@@ -1,8 +1,8 @@
 /**
  * The command `assign`, which gives pending tasks to nodes. The scheduler plans the pairs on the
  * leader, and every manager checks each pair again here, because the state may have changed between
- * the plan and its commit. An assignment is stored in its task: the task's status names the node and
- * the epoch. Each node also lists its tasks in `assigned`, which is rebuilt after a restart.
+ * the plan and its commit. An assignment is stored in its task: the task's status names the node
+ * and the epoch. Each node also lists its tasks in `assigned`, which is rebuilt after a restart.
  */
 
 import { hasHistory, MAX_RETAINED_ATTEMPTS } from '../../model/attempts.js';
@@ -27,15 +27,16 @@ import { recordStart } from './health.js';
 import { endPrefetch, markInProgress } from './tasks.js';
 
 /**
- * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch 0.
- * After an ordinary pair has been refused, all later prefetched pairs are refused too. Otherwise a
- * prefetched mail could start before an urgent task that was planned first.
+ * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch
+ * 0. After an ordinary pair has been refused, all later prefetched pairs are refused too. Otherwise
+ * a prefetched mail could start before an urgent task that was planned first.
  */
 export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): Outcome {
   const { state } = context;
   // Earlier commands of this batch may have unblocked some tasks. Put those tasks into their queues
   // first, as if the batch had ended here.
   if (settleLinkedTasks(state)) context.placeable = true;
+
   const epochs: Epoch[] = [];
   let mayPrefetch = true;
   for (const pair of pairs) {
@@ -79,6 +80,7 @@ function assignOne(
   recordStart(context, task, node);
   const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
   dequeue(state.queues, task);
+
   state.epoch = epoch(state.epoch + 1);
   const { attempts } = task.status;
   const attempt: Attempt = {
@@ -100,6 +102,7 @@ function assignOne(
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
   if (hasHistory(task)) markInProgress(context, task);
+
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);
@@ -107,12 +110,14 @@ function assignOne(
   addUsage(node, task.schedulingClass, 1);
   addQueueUsage(state.queues, task, 1);
   chargeRateLimits(state, task);
+
   state.queues.observer?.nodeChanged(node);
   if (task.options.kind === 'instance') {
     updateKeptRoom(state, node.id);
     state.queues.observer?.exclusionsChanged();
     context.placeable = true;
   }
+
   context.events.push({
     type: 'assigned',
     kind: task.options.kind,

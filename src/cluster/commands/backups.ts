@@ -20,6 +20,7 @@ export function setBackupStore(
   if (settings === null) return putStore(context, undefined);
   if (publicKey !== null && publicKey !== (access.recoveryKey ?? publicKey))
     return { code: 'stale', reason: 'the recovery key has just been replaced' };
+
   access.recoveryKey ??= publicKey;
   const before = isSamePlace(settings, access.backupStore) ? access.backupStore : undefined;
   return putStore(context, {
@@ -39,7 +40,10 @@ export function recordBackup(
   return putStore(context, { ...store, last: backup, sinceAt: startedAt });
 }
 
-/** If the last backup of the state or of a volume was deleted, the cluster must no longer show it, and makes another at once. */
+/**
+ * If the deleted backup was the latest of the state or of a volume, the cluster stops showing it,
+ * and makes a new backup at once.
+ */
 export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBackup'>): Outcome {
   const { state, index } = context;
   const record = [...state.volumes.backups.values()].find(({ last }) => last?.id === id);
@@ -52,7 +56,10 @@ export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBac
   return putStore(context, { ...store, last: null, sinceAt: state.nowMs });
 }
 
-/** Deleting the backup from before a collapse says that its data is not needed, so the warning ends. */
+/**
+ * A user who deletes the backup from before a collapse does not need its data, so the warning about
+ * the collapse ends.
+ */
 function forgetCollapse({ state: { volumes } }: ApplyContext, backupId: string): void {
   for (const record of [...volumes.backups.values()]) {
     if (record.last?.collapse?.backupId !== backupId) continue;

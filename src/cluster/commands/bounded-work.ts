@@ -3,9 +3,10 @@ import { PackBudget } from '../state/pack-budget.js';
 import type { ApplyContext } from '../state/state.js';
 
 /**
- * Does one kind of due work in a batch, and leaves the rest to later batches. It repeats `step`
- * while `isDue`, until the steps have cost `maxUnits` or have spent a PackBudget. `step` gets the
- * units that are left, and returns its cost. Each kind has its own limits, so none starves another.
+ * Does one kind of due work in a batch, and leaves the rest to later batches. Repeats `step` while
+ * `isDue`, until the steps have cost `maxUnits` or have spent a PackBudget. `step` receives the
+ * units that are left, and returns its cost. Each kind of work has its own limits, so that no kind
+ * can starve another.
  */
 export function doBoundedWork(
   context: ApplyContext,

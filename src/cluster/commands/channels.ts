@@ -15,18 +15,21 @@ export function putChannel(
   const { channels } = state.notifications;
   const before = channels.get(settings.name);
   if (before === undefined && channels.size >= MAX_CHANNELS) return { code: 'tooManyChannels' };
+
   const isSameReceiver =
     before?.format === settings.format &&
     before.target?.url === target.url &&
     before.target.authorization === target.authorization;
   if (isSameReceiver) store(state, { ...before, ...settings });
   else {
-    // The new receiver has heard nothing yet, so the problems that are open will be announced again.
+    // The new receiver has heard nothing yet, so the problems that are open will be announced
+    // again.
     const problems = (before?.problems ?? [])
       .filter(({ alert }) => acceptsAlert(settings, alert))
       .map((problem) => ({ ...problem, announced: null }));
     store(state, { ...settings, target, revision: index, problems, lastDelivery: null });
   }
+
   state.recorder.record('channel', settings.name, null, 'set');
   return { code: 'ok', revision: index };
 }

@@ -22,10 +22,13 @@ export function setClock(
   const { clockSegments } = state;
   const { sweeps = [], ...before } = lastClockSegment(clockSegments);
   const correctedMs = getCorrectedMs(clockSegments) + aheadMs - before.aheadMs;
+
   putSweeps(state, []);
   if (downtimeMs === 0) clockSegments.splice(-1, 1, { ...before, aheadMs, correctedMs });
   else clockSegments.push({ startAt: state.nowMs, downtimeMs, aheadMs, correctedMs });
-  // A sweep that has begun goes on, or frequent corrections would never reach the newest tasks.
+
+  // A sweep that has already begun is finished first. If every correction started over, frequent
+  // corrections would never reach the newest tasks.
   const next = [...sweeps.slice(0, 1), { fromSeq: 0, toSeq: state.queuedSeq }];
   putSweeps(state, aheadMs === before.aheadMs ? sweeps : next);
   if (clockSegments.length > MAX_CLOCK_SEGMENTS) clockSegments.shift();
@@ -44,6 +47,7 @@ export function correctTasks(context: ApplyContext): void {
   const sweeps = state.clockSegments.at(-1)?.sweeps;
   if (sweeps === undefined) return;
   const [{ fromSeq, toSeq }, ...rest] = sweeps as [Sweep, ...Sweep[]];
+
   const { tasks, nextSeq } = state.tasks.slice(fromSeq, toSeq, MAX_CORRECTED_PER_BATCH);
   for (const task of tasks) correctTask(context, task);
   putSweeps(state, nextSeq === null ? rest : [{ fromSeq: nextSeq, toSeq }, ...rest]);
@@ -52,6 +56,7 @@ export function correctTasks(context: ApplyContext): void {
 function correctTask(context: ApplyContext, task: TaskEntry): void {
   const changes = getCorrection(context.state, task);
   if (changes === null) return;
+
   const changesPlace = changes.runAt !== undefined && task.queued !== 'no';
   if (changesPlace) dequeue(context.state.queues, task);
   changeOptions(context, task, changes);

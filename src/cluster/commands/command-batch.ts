@@ -24,7 +24,7 @@ import { isCommandType } from './table.js';
 
 /** Like RECORD_VERSION, for the log. An entry of another version is rejected. */
 const BATCH_VERSION = 13;
-/** Ends the text, which never contains it. The data of the payloads follows. */
+/** This byte ends the text of a batch, and never occurs in that text. The payloads follow it. */
 const END_OF_TEXT = 0;
 
 /** The payloads of inputs and results that the commands bring into the state, in order. */
@@ -50,6 +50,7 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
     if (data === undefined) throw new CodecError('unwritable', 'A payload lacks its data');
     return toBytes(data);
   });
+
   const text = encodeVersioned(
     BATCH_VERSION,
     jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
@@ -70,9 +71,11 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
       'A batch must be a time and a list of commands: the data is damaged',
     );
   }
+
   const commands: Command[] = [];
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
+
   let offset = end < 0 ? bytes.length : end + 1;
   for (const payload of listPayloads(commands)) {
     Object.assign(payload, {
@@ -85,6 +88,7 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
       'damaged',
       `The inputs and results in a batch of ${bytes.length} bytes do not match its commands: the data is damaged`,
     );
+
   return { at: value[0], commands };
 }
 
@@ -155,7 +159,7 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
   );
 }
 
-/** In place of the letter of a state. */
+/** Marks a report item that writes to a history. The tag takes the place of the state's letter. */
 const WRITE_TAG = '+';
 
 function packItem(item: ReportItem): unknown[] {
@@ -169,6 +173,7 @@ function packItem(item: ReportItem): unknown[] {
         : { suspend: item.suspend, ...(item.place && { place: item.place }) };
     return hints === null ? packed : [...packed, hints];
   }
+
   if (item.write !== undefined) return [taskId, epoch, WRITE_TAG, item.write];
   if (item.stuck !== undefined) return [taskId, epoch, state, packResult(item.stuck)];
   if (item.instance !== undefined) return [taskId, epoch, state, null, null, item.instance];
@@ -188,6 +193,7 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
       progress: null,
       write: packed[3] as HistoryWrite<TaskTemplate>,
     };
+
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
   if (state !== 'running') {
     const item = { taskId, epoch, state, result: unpackResult(packed[3]) };

@@ -1,11 +1,11 @@
 /*
- * Suppose that caller A submits a task and waits for it. Caller B then submits the same id or unique
- * key, and is told that the task exists. If A gives up now, the task must go on for B.
+ * Suppose that caller A submits a task and waits for it. Caller B then submits the same id or
+ * unique key, and is told that the task exists. If A gives up now, the task must go on for B.
  *
  * B's request looks exactly like a request that A has repeated after a lost response. So a caller
  * that may give up sends a random `callerId`, which the task remembers. Any later submit with
- * another `callerId`, or with none, *joins* the task. A cancel with `unlessJoined` leaves such a task
- * alone. Reasons: docs/decisions/sdk.md#a-caller-who-gives-up.
+ * another `callerId`, or with none, *joins* the task. A cancel with `unlessJoined` leaves such a
+ * task alone. Reasons: docs/decisions/sdk.md#a-caller-who-gives-up.
  */
 
 import type { Outcome } from '../../model/command.js';

@@ -16,7 +16,10 @@ const MISSED: { readonly [Name in Deadline]: string } = {
   deadline: 'deadline: the task did not finish by its deadline',
 };
 
-/** Fails or stops overdue tasks. Those beyond the limit are not assigned meanwhile. */
+/**
+ * Fails or stops overdue tasks. Overdue tasks beyond the batch's limit are left to a later batch,
+ * and cannot be assigned in the meantime.
+ */
 export function failOverdueTasks(context: ApplyContext): void {
   const { state } = context;
   const isDue = () => (state.deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= state.nowMs;
@@ -31,17 +34,19 @@ function missDeadline(context: ApplyContext, id: TaskId): void {
   const task = state.tasks.get(id);
   const missed = task === undefined ? null : nextDeadline(task);
   invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', id);
+
   const reason = MISSED[missed.deadline];
   if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
     beginUndo(context, task, { cancelRequested: false, undoReason: reason });
   else if (task.status.state === 'pending') {
-    // An allowed failure would let the task's dependents run even if this dependency fails.
+    // With `allowFailure`, the task's dependents would run now, although one of the task's own
+    // dependencies is not met. Recording that dependency as the cause prevents this.
     const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
       ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
     );
     if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
     finishTask(context, task, 'failed', null, reason);
-    // A plan may have given it the room that the task behind it can have now.
+    // The scheduler may have planned room for this task. The next task can have that room now.
     context.placeable = true;
   } else {
     const attempts = withReason(task, lastAttempt(task).reason ?? reason);

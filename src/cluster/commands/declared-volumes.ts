@@ -12,7 +12,10 @@ import { markNode } from '../state/dirty-set.js';
 import { nodeBytes } from '../state/sizes.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
 
-/** Stores a volume, with an event. Its name stands for a queue, so that its team sees the event. */
+/**
+ * Stores a volume, and records an event. The event uses the volume's name as its queue, so that the
+ * team whose scope covers that name can see the event.
+ */
 export function putVolume({ state }: ApplyContext, volume: Volume): void {
   const { name, nodeId } = volume;
   const before = state.volumes.get(volume)?.state ?? null;
@@ -30,7 +33,9 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
     if (volume.state === 'creating' && isThere) putVolume(context, { ...volume, state: 'created' });
     if (volume.state === 'deleting' && !isThere) volumes.remove(volume);
   }
-  // A cluster that was restored from a backup learns of younger volumes in this way.
+
+  // Adopt unknown volumes. This is how a restored cluster learns of the volumes that were created
+  // after its backup.
   for (const { name, id } of node.volumes ?? []) {
     if (id === FOREIGN_ID || volumes.byName.has(name) || volumes.get({ name, id }) !== undefined)
       continue;
@@ -38,6 +43,7 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };
     putVolume(context, { ...found, state: 'created' });
   }
+
   for (const declared of node.volumes ?? []) raiseGeneration(context, node, declared);
   volumes.updateNode(node);
 }
@@ -50,6 +56,7 @@ export function applyGenerations(
 ): void {
   const { state } = context;
   const byName = new Map(written.map((each) => [each.name, each]));
+
   state.usage.nodeBytes -= nodeBytes(node);
   node.volumes &&= node.volumes.map((declared) => {
     const now = byName.get(declared.name);
@@ -58,18 +65,24 @@ export function applyGenerations(
     return now;
   });
   state.usage.nodeBytes += nodeBytes(node);
+
   state.volumes.updateNode(node);
   markNode(state, node);
 }
 
-/** Newer data can also be on another node, if the state was restored to a time before a move. */
+/**
+ * Records that a node has a newer generation of a volume than the state knows. That node need not
+ * be the volume's own node, because the state may have been restored to a time before a move.
+ */
 function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: VolumeRef): void {
   const volume = state.volumes.get(declared);
   const generation = generationOf(declared);
   if (volume?.state !== 'created' || generation <= generationOf(volume)) return;
   const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
   if (volume.nodeId !== node.id && (isAbandoned || !inScope(node.queues, volume.name))) return;
+
   state.volumes.put({ ...volume, generation });
+
   const home = state.nodes.get(volume.nodeId);
   if (home === undefined || home === node) return;
   state.volumes.updateNode(home);

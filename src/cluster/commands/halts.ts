@@ -14,15 +14,17 @@ export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): voi
   const queue = task.schedulingClass.queueEntry;
   const { group } = task.own;
   if (!queue.settings.haltOnFailure || task.options.allowFailure) return;
+
   const needs: TaskId[] = [];
   for (let each: Task | undefined = task; each?.own.links != null; ) {
     const parent: TaskId | undefined = each.own.links.parent;
-    // A workflow keeps what its members need of each other.
+    // Dependencies within the same workflow need no entry, because the workflow keeps its members.
     for (const id of each.own.links.dependsOn.map(dependencyId))
       if (parent === undefined || !id.startsWith(`${parent}:`)) needs.push(id);
     if (parent !== undefined) needs.push(parent);
     each = parent && tasks.get(parent);
   }
+
   const halt = { taskId: task.id, queue: queue.name, group, groupSeq: groupSeqOf(task), needs };
   // A salvaged state can have a halt whose task is unfinished.
   removeHalt(queues, task.id);
@@ -30,7 +32,10 @@ export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): voi
   queues.dirtyHalts.set(task.id, halt);
 }
 
-/** The halt at a failed task, which has the place that a retry gives it. */
+/**
+ * The halt that this failed task has caused. It remembers the task's place in its group for a
+ * retry.
+ */
 export const findOwnHalt = ({ queues }: ClusterState, id: TaskId): Halt | undefined =>
   queues.halts.get(id)?.halt;
 
@@ -43,6 +48,7 @@ export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskI
   if (state.queues.halts.size === 0 || !hasRule(state, 'haltRetryPassesKey')) return false;
   const ownHalt = findOwnHalt(state, failed);
   if (ownHalt === undefined && !state.queues.keptByHalts.has(failed)) return false;
+
   const isBehindHalt = (id: TaskId): boolean => {
     const task = state.tasks.get(id);
     if (task?.status.state !== 'pending' || task.options.kind !== 'job') return false;
@@ -54,6 +60,7 @@ export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskI
       (halt === ownHalt || halt.needs.includes(failed))
     );
   };
+
   if (isBehindHalt(waiter)) return true;
   // If the waiter waits for too many tasks to visit, its key keeps blocking the retry.
   const awaited = findAwaited(state, [waiter])?.ends ?? [];
@@ -61,8 +68,8 @@ export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskI
 }
 
 /**
- * Lets a group continue without this failed task, and without those that failed before it in the
- * group. A repeat changes nothing, so it cannot skip a later failure.
+ * Lets a group continue without this failed task, and without the tasks that failed before it in
+ * the group. Repeating the command changes nothing, so a repeat cannot skip a later failure.
  */
 export function resumeAfter(context: ApplyContext, queue: string | null, id: TaskId): Outcome {
   const { state, index, lookup } = context;
@@ -72,6 +79,7 @@ export function resumeAfter(context: ApplyContext, queue: string | null, id: Tas
     return { code: 'taskNotFound', taskId: id };
   if (entry === undefined && state.tasks.has(id))
     return { code: 'taskNotFinished', taskId: id, state: (task as Task).status.state };
+
   const heap = entry?.queue.halts.get(entry.halt.group);
   while (heap?.first !== undefined && state.queues.halts.has(id))
     removeHalt(state.queues, heap.first.halt.taskId);

@@ -72,9 +72,12 @@ const WINDOW_PEERS = 16;
 /** A node stays slowed for this long without a sign that its peers do better. */
 const REVIEW_MS = 30_000;
 const DEGRADED_REVIEW_MS = 300_000;
-/** This many attempts that do well on peers are no coincidence. */
+/** If this many attempts are doing well on peers, that is not considered a coincidence. */
 const MIN_PEER_ATTEMPTS = 2;
-/** A record ends below this share of failures, or after successes that were this unlikely. */
+/**
+ * A rate is deleted when its share of failures falls below MIN_SHARE, or after a run of successes
+ * whose probability at that share is below MIN_LIKELIHOOD.
+ */
 const MIN_SHARE = 0.08;
 const MIN_LIKELIHOOD = 0.002;
 /** If even the best node fails this share of its attempts, the cause is a shared one. */
@@ -87,6 +90,7 @@ export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEn
   if (node.failureRates.length === 0 || !isJob(task.options)) return;
   if (isPaced(context.state, task, node))
     pause(context, node, findOutlier(node, task) as FailureRate);
+
   const decay = 1 - 1 / (WINDOW_STARTS + 2 * node.assigned.size);
   for (const rate of findCounting(node, describeWork(task))) {
     rate.starts = rate.starts * decay + 1;
@@ -100,8 +104,10 @@ export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEn
 export function recordSuccess(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   // PERF: a cluster without recent failures has no rates.
   if (context.state.health.rates === 0 || !isJob(task.options)) return;
+
   const work = describeWork(task);
   for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
+
   const before = findOutlier(node, task);
   if (hasRule(context.state, 'successShowsRecovery')) {
     // An attempt that began before the failures does not show that they are over.
@@ -110,19 +116,22 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
     else if (before !== undefined && failsMost(before)) return;
     if (before !== undefined && failsMost(before)) notify(context, node);
   }
+
   for (const rate of findCounting(node, work)) {
     rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
     if (failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD) {
       removeRates(context, node, [rate]);
       continue;
     }
-    // The only node that gets the work done sets the standard for it.
+    // If no peer has completed this work lately, the node's own share of failures gradually becomes
+    // the standard against which the node is judged.
     if (rate.peerSucceededAt <= Math.max(0, assignedAt(task) - REVIEW_MS))
       rate.peerShare += (failedShare(rate) - rate.peerShare) / (WINDOW_PEERS / 2);
     if (rate.isOutlier) judge(context, task, node, rate);
     if (rate.pausedUntil > 0) pause(context, node, rate, rate.pausedUntil);
     save(context, node, rate);
   }
+
   if (findOutlier(node, task) !== before) rankAgain(context, node);
 }
 
@@ -135,15 +144,19 @@ function recordRecovery({ state }: ApplyContext, node: NodeEntry, work: string):
 export function recordFailure(context: ApplyContext, task: TaskEntry, node: NodeEntry): boolean {
   const { state } = context;
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
+
   const before = findOutlier(node, task);
   const wasPaced = isPaced(state, task, node);
   for (const work of [describeWork(task), MIXED_WORK]) {
     const rate = findRate(node, work) ?? addRate(context, task, node, work);
     if (rate === null) break;
     countFailure(context, task, node, rate);
-    // A start that has counted in the mixed verdict must not pass there as a success.
+    // Work that is an outlier by itself is left out of the mixed rate. But if the mixed verdict
+    // covered this attempt, its failure must count there too, or the start would look like a
+    // success.
     if (rate.isOutlier && before?.work !== MIXED_WORK) break;
   }
+
   if (findOutlier(node, task) !== before) rankAgain(context, node);
   return wasPaced && isDegraded(before);
 }
@@ -154,14 +167,17 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
   const { nowMs } = state;
   for (const rate of node.failureRates) {
     if (rateDueAt(rate) > nowMs) continue;
+
     const { pausedUntil } = rate;
     if (isSlowed(rate) && rate.reviewAt <= nowMs)
       rate.reviewAt =
         doPeersProgress(state, rate) || isSlowedForMixed(state, node) ? nowMs + REVIEW_MS : 0;
     if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
     if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
-    // PERF: after a notification the scheduler looks at all tasks again that this node has refused.
-    // A failure on a degradable node is free, so last attempts may now go there.
+
+    // PERF: a notification makes the scheduler look again at all tasks that this node has refused,
+    // so notify only after a change. Being degradable counts as a change: a failure on such a node
+    // costs no attempt, so tasks on their last attempt may now go there.
     const isSame = isSlowed(rate) && rate.pausedUntil === pausedUntil && !isDegradable(rate);
     if (isSame) state.dirty.nodes.set(node.id, node);
     else notify(context, node);
@@ -176,14 +192,19 @@ export function removeRates(
   if (removed.length === 0) return;
   const { health, dirty, recorder } = context.state;
   const wasOutlier = node.failureRates.some(({ isOutlier }) => isOutlier);
+
   node.failureRates = node.failureRates.filter((rate) => !removed.includes(rate));
   for (const rate of removed) health.remove(node, rate);
+
   dirty.nodes.set(node.id, node);
   if (wasOutlier) rankAgain(context, node);
   if (removed.some(isDegraded)) recorder.recordNode(node);
 }
 
-/** The rates in which an attempt counts. Work that stands out alone is left out of the mixed rate. */
+/**
+ * The rates in which an attempt counts. If the node is an outlier for this work alone, the attempt
+ * is left out of the mixed rate.
+ */
 function findCounting(node: NodeEntry, work: string): FailureRate[] {
   const own = findRate(node, work);
   if (own?.isOutlier) return [own];
@@ -198,19 +219,25 @@ function countFailure(
 ): void {
   const { state } = context;
   const { epoch } = task.status;
+
   const isNewFault = assignedAt(task) - rate.lastFailedAt > REVIEW_MS;
   const followsSuccess = rate.likelihood < 1 && !rate.isOutlier;
   if (epoch < rate.firstEpoch || followsSuccess || (isNewFault && !isSlowed(rate)))
     rate.firstEpoch = epoch;
+
   rate.failures = Math.min(rate.starts, rate.failures + 1);
   rate.lastFailedAt = state.nowMs;
   rate.failedAfterMs = state.nowMs - assignedAt(task);
   rate.likelihood = 1;
+
   judge(context, task, node, rate);
-  // This failure may have brought its work under the mixed verdict. Left in a group of better nodes,
-  // the node could hide them, depending on an order that differs between replicas.
+  // This failure may have brought its kind of work under the mixed verdict. If the node stayed in a
+  // group of better candidates, it could hide those nodes, depending on an order that differs
+  // between replicas.
   if (rate.isOutlier) regroupCandidate(state, node);
-  // Bad inputs whose wait is over must not slow the node, or the rest of them would wait again.
+
+  // A task that has already waited out its hold may simply have a bad input. Its failure must not
+  // slow the node, or the remaining tasks with bad inputs would have to wait again.
   const isOldInput = !isSlowed(rate) && hasWaitedOutHold(state, task);
   if (rate.isOutlier && !isOldInput && hasBetterNode(state, task, node)) {
     if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
@@ -224,10 +251,13 @@ function countFailure(
       state.recorder.recordNode(node);
     }
   }
+
   save(context, node, rate);
 }
 
-/** Whether the node still fails after peers have completed newer tasks. That rules out an outage. */
+/**
+ * Whether the node still fails after peers have completed newer tasks. That rules out an outage.
+ */
 const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
   isDegradable(rate) && assignedAt(task) >= rate.confirmedAt;
 
@@ -236,9 +266,11 @@ function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: Fa
   const bar = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
   const isOutlier = getExcess(rate) >= bar;
   if (isOutlier === rate.isOutlier) return;
-  // Bad inputs on the last healthy node must not put it level with the broken ones.
+  // The last healthy node can fail tasks because of bad inputs. That must not make it an outlier,
+  // which would rank it level with the broken nodes.
   if (isOutlier && failedShare(rate) < OUTAGE_SHARE && !hasHealthyPeer(context.state, task, node))
     return;
+
   if (rate.isDegraded) context.state.recorder.recordNode(node);
   Object.assign(rate, NO_VERDICT, { isOutlier });
   rankAgain(context, node);
@@ -254,13 +286,14 @@ const NO_VERDICT = {
 };
 
 /**
- * Adds a success on `peer` to the comparison of the nodes that fail such work. Peers thus weigh by
- * their successes, and broken ones do not excuse each other.
+ * Records a success on `peer` in the rates of other nodes that fail this work. Each peer is thus
+ * weighted by its number of successes, so one broken node cannot make another look normal.
  */
 function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, work: string): void {
   const { health, nowMs } = context.state;
   for (const { node, rate } of health.sample(work, task.status.epoch)) {
     if (node === peer || !isOfWork(node, rate, task)) continue;
+
     const weight = 1 / Math.min(WINDOW_PEERS, ++rate.peerSuccesses);
     const ranMs = nowMs - assignedAt(task);
     const running = peer.assigned.size;
@@ -268,6 +301,7 @@ function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, wo
       weight * (expectedShare(findRate(peer, work), running - 1, ranMs) - rate.peerShare);
     rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
     rate.passedOver++;
+
     if (findOutlier(peer, task) === undefined) {
       rate.peerSucceededAt = nowMs;
       const isOfBacklog = task.status.epoch < rate.firstEpoch || avoidsNode(task, node);
@@ -279,7 +313,10 @@ function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, wo
   }
 }
 
-/** Whether a peer has lately started or completed the work. If not, waiting would show nothing. */
+/**
+ * Whether a peer has lately started or completed the work. If no peer has, slowing the node would
+ * be pointless, because there would be nothing to compare it with.
+ */
 function hasComparison(state: ClusterState, task: TaskEntry, rate: FailureRate): boolean {
   const since = Math.max(0, assignedAt(task) - REVIEW_MS);
   return (
@@ -288,9 +325,11 @@ function hasComparison(state: ClusterState, task: TaskEntry, rate: FailureRate):
 }
 
 /**
- * Whether the peers have completed the work lately or, as tasks may be long, still run attempts that
- * began after the first one that failed here. Until a peer succeeds, only attempts count that began
- * side by side with the failed ones, on peers with few failures: bad inputs would have hit those too.
+ * Whether the peers are getting the work done. Either they have completed such work lately, or,
+ * since tasks may be long, they still run attempts that began after the first failed attempt here.
+ *
+ * Until a peer has succeeded, an attempt counts only if it began alongside the failed attempts, on
+ * a peer with few failures. If bad inputs were the cause, such attempts would have failed too.
  */
 function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
   const isRival = ({ status, schedulingClass }: TaskEntry): boolean =>
@@ -300,6 +339,7 @@ function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
     const recentMs = rate.isDegraded ? DEGRADED_REVIEW_MS : REVIEW_MS;
     return state.nowMs - rate.peerSucceededAt < recentMs || doPeersRun(state, rate, 1, isRival);
   }
+
   return doPeersRun(
     state,
     rate,
@@ -311,15 +351,19 @@ function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
   );
 }
 
-/** A node that fails many kinds of work has too few rivals in each, so they share their grounds. */
+/**
+ * If a node fails many kinds of work, its peers may run too few attempts of each kind for a
+ * comparison. The evidence of the mixed rate therefore also justifies slowing each single kind.
+ */
 function isSlowedForMixed(state: ClusterState, node: NodeEntry): boolean {
   const mixed = findRate(node, MIXED_WORK);
   return mixed !== undefined && isSlowed(mixed) && doPeersProgress(state, mixed);
 }
 
 /**
- * Whether nodes that are no outliers run at least `count` attempts of the work that pass the test.
- * PERF: may visit all running attempts, but only when a slowing begins or is reviewed.
+ * Whether the nodes that are not outliers run at least `count` attempts of the work that pass
+ * `test`.
+ * PERF: may visit all running attempts, but only when the verdict `slowed` begins or is reviewed.
  */
 function doPeersRun(
   { nodes }: ClusterState,
@@ -341,7 +385,7 @@ const countsFor = (task: TaskEntry, work: string): boolean =>
 
 const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
 
-/** Returns null if there is no space for it. */
+/** Returns null if the state has no space for another rate. */
 function addRate(
   context: ApplyContext,
   task: TaskEntry,
@@ -354,6 +398,7 @@ function addRate(
     removeRates(context, node, [stalest]);
   }
   if (checkNodeSpace(state, FAILURE_RATE_BYTES) !== null) return null;
+
   const rate: FailureRate = {
     work,
     starts: [...node.assigned.values()].filter((each) => countsFor(each, work)).length,
@@ -369,12 +414,15 @@ function addRate(
     passedOver: 0,
     ...NO_VERDICT,
   };
+
   node.failureRates = [...node.failureRates, rate];
   state.health.rates++;
   return rate;
 }
 
-/** Closes a slowed node for the work until its next start is due, at the latest until `latestAt`. */
+/**
+ * Closes a slowed node for the work until its next start is due, at the latest until `latestAt`.
+ */
 function pause(
   context: ApplyContext,
   node: NodeEntry,

@@ -18,9 +18,11 @@ import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 import { failRollout, releaseVersion, withVersion } from './rollouts.js';
 
-/* What the tasks of instances, preflights and `beforeRollout`, do to their service. */
+/**
+ * Updates a service when one of its instances, preflights or `beforeRollout` tasks reports or ends.
+ */
 
-/** A service keeps this many failures, and the next change deletes the tasks of older ones. */
+/** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
 export const MAX_FAILURES = 10;
 const MAX_REASON_CHARS = 512;
 const MAX_OUTPUT_CHARS = 4096;
@@ -29,29 +31,34 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const { services, recorder, nowMs } = state;
   const instance = services.instances.get(task.id);
   if (instance === undefined || instance.failedAt > 0) return;
+
   const { epoch, nodeId } = task.status;
   const last = instance.status?.epoch === epoch ? instance.status : null;
   const { health, message, host, ports, restarts = 0, imageDigest = null } = status;
   const hasRestarted = restarts > (last?.restarts ?? 0);
-  // An instance that ends keeps the time since which it was healthy.
+  // An instance that is stopping or restarting keeps `since`, which tells how long it was healthy.
   const isUnchanged = !hasRestarted && [last?.health, 'stopping', 'restarting'].includes(health);
   const since = last !== null && isUnchanged ? last.since : nowMs;
   const wasHealthy = health === 'healthy' || last?.wasHealthy === true;
+
   services.putInstance({
     ...instance,
     imageDigest: toDigest(imageDigest) ?? instance.imageDigest,
     status: { health, message, host, ports, restarts, epoch, since, wasHealthy },
   });
+
   const before = services.byId.get(instance.serviceId) as Service;
   let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
   const version = getVersion(service, instance.version);
   const pinned = withImage(version, nodeId as NodeId, imageDigest);
   if (pinned !== version) service = { ...service, versions: withVersion(service, pinned) };
+
   const { imageVolumes } = status;
   if (imageVolumes !== undefined && imageVolumes.join() !== version.imageVolumes?.join()) {
     const seen = { ...getVersion(service, instance.version), imageVolumes };
     service = { ...service, versions: withVersion(service, seen) };
   }
+
   if (wasHealthy && !last?.wasHealthy && instance.version === service.version)
     service = withProgress(service, nowMs + service.update.minHealthyTime);
   if (!last?.wasHealthy && last?.health !== health)
@@ -60,12 +67,16 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
     const reason = 'it has exited, and its worker has restarted it in place';
     service = withFailure(service, toFailure(instance, nodeId, nowMs, reason));
   }
+
   if (service !== before) services.put(service);
   if (last?.health !== health)
     recorder.record('instance', instance.id, last?.health ?? null, health, service.queue, nodeId);
 }
 
-/** Counts the deadlines that a version misses. Replicas that miss the same one count once. */
+/**
+ * Counts how often a version has failed to become healthy in time. Replicas that were starting at
+ * the same time count once, and a healthy instance clears the count.
+ */
 function withStartResult(
   service: Service,
   instance: Instance,
@@ -75,6 +86,7 @@ function withStartResult(
   const { lateStarts: before, ...version } = getVersion(service, instance.version);
   if (health === 'healthy' && before)
     return { ...service, versions: withVersion(service, version) };
+
   if (health !== 'unhealthy' || instance.createdAt < (before?.at ?? 0)) return service;
   const lateStarts = { count: (before?.count ?? 0) + 1, at };
   return { ...service, versions: withVersion(service, { ...version, lateStarts }) };
@@ -133,8 +145,8 @@ function hasNeverRun({ status: { attempts, result, state } }: Task): boolean {
 const MIN_RECYCLE_MS = 10_000;
 
 /**
- * Many queue workers exit with the code 0 after a number of jobs, in order to free their memory. Such
- * an instance is replaced without a growing backoff, and its exit does not count as a failure.
+ * Many queue workers exit with the code 0 after a number of jobs, in order to free their memory.
+ * Such an instance is replaced without a growing backoff, and its exit does not count as a failure.
  */
 function hasRecycledItself(
   service: Service,
@@ -157,11 +169,13 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const instance = services.instances.get(task.id);
   if (instance === undefined) return;
   services.removeInstance(instance);
+
   const attempt = task.status.attempts.at(-1);
   const nodeId = attempt?.nodeId ?? null;
   const before = services.byId.get(instance.serviceId) as Service;
   const isCurrent = instance.version === before.version;
   let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
+
   if (
     instance.failure === null &&
     (task.status.cancelRequested || task.status.state === 'cancelled')
@@ -181,20 +195,26 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const failure = toFailure(instance, nodeId, nowMs, reason);
   service = withFailure(service, failure);
   services.put(service);
+
   // A lost node says nothing about the version, so the instance is replaced without a backoff.
   if (instance.failure === null && attempt?.outcome === 'lost') return;
   const restarts = wasStable(instance, nowMs) ? 0 : instance.restarts;
   services.putInstance({ ...instance, nodeId, restarts, failedAt: nowMs });
+
   const { rollout, update, isRemoving } = service;
   if (rollout.state !== 'progressing' || !isCurrent || isRemoving) return;
   if (isExempt(state, service, nodeId)) return;
+
   service = { ...service, rollout: { ...rollout, failures: rollout.failures + 1 } };
   const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
   if (rollout.failures < update.maxFailures) services.put(service);
   else failRollout(context, service, { ...failure, output });
 }
 
-/** Called when a `beforeRollout` task finishes. It counts only if the desired version waits for it. */
+/**
+ * Called when a `beforeRollout` task finishes. The outcome affects the rollout only if the desired
+ * version is waiting for this task.
+ */
 export function onBeforeRolloutFinished(
   context: ApplyContext,
   { id, options, status }: Task,
@@ -227,6 +247,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
   const { preflights = [], rollout, update } = service;
   const own = preflights.find(({ taskId }) => taskId === id) as Preflight;
   const others = preflights.filter((each) => each !== own);
+
   const attempt = status.attempts.at(-1);
   const isVoid =
     status.state === 'cancelled' || status.cancelRequested || attempt?.outcome === 'lost';
@@ -234,6 +255,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
     services.put({ ...service, preflights: others });
     return;
   }
+
   if (status.state === 'succeeded') {
     const version = getVersion(service);
     const found = status.result?.output?.match(IMAGE_PIN_PATTERN)?.[0] ?? null;
@@ -245,6 +267,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
     });
     return;
   }
+
   const reason = `${status.result?.error ?? attempt?.reason}`;
   const failure = toFailure({ ...own, id }, own.nodeId, nowMs, reason);
   const counts = rollout.state === 'progressing';

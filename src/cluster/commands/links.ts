@@ -42,8 +42,9 @@ export const toTemplate = (spec: FullSpec): TaskTemplate => ({
 });
 
 /**
- * Checks a submit with links, and changes nothing. Returns the tasks to add, each after its workflow
- * and its dependencies. `checkTask` returns an outcome if a task cannot be added on its own.
+ * Checks a submit with links, and changes nothing. Returns the tasks to add, each after its
+ * workflow and its dependencies. `checkTask` returns an outcome if a task cannot be added on its
+ * own.
  */
 export function planLinkedTasks(
   context: ApplyContext,
@@ -54,6 +55,7 @@ export function planLinkedTasks(
   const { scope, ...links } = requested.own.links as TaskLinks;
   const rejection = checkTask(requested);
   if (rejection !== null) return rejection;
+
   const members: FullSpec[] = [];
   for (const template of links.workflow?.members ?? []) {
     const { links: own = NO_LINKS } = template;
@@ -72,6 +74,7 @@ export function planLinkedTasks(
     if (outcome !== null) return outcome;
     members.push(spec);
   }
+
   if (links.workflow?.members !== undefined) {
     const { members: _, ...workflow } = links.workflow;
     const names = members.map((member) => member.id.slice(id.length + 1));
@@ -81,6 +84,7 @@ export function planLinkedTasks(
       ...(members.some(toleratesFailure) && { rerunsSuccesses: true }),
     };
   }
+
   const specs = [withOptions(requested, { links }), ...members].map((spec) =>
     withElementDefaults(context, spec),
   );
@@ -140,6 +144,7 @@ function checkDependencies(
     for (const each of spec.own.links?.dependsOn ?? []) {
       const id = dependencyId(each);
       if (known.has(id)) continue;
+
       const slot = state.tasks.has(id) ? undefined : findCachedSlot(context, id);
       const isFound =
         slot !== null &&
@@ -154,12 +159,17 @@ function checkDependencies(
   return null;
 }
 
-/** Children may take half of what begun tasks may add to a full state. */
+/**
+ * The share by which children may exceed the state's limit. It is half of the share that tasks in
+ * progress may add to a full state.
+ */
 const CHILDREN_OVERDRAFT = 0.05;
 
 function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome | null {
-  // Parents that fill a queue or the state make room only when their children have run.
+  // Children get more room than other tasks. If their parents have filled a queue or the state,
+  // that room becomes free only after the children have run.
   const areChildren = specs[0]?.own.links?.owner !== undefined;
+
   const counts = new Map<string, number>();
   const texts = new Set<string>();
   let bytes = 0;
@@ -178,12 +188,14 @@ function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome
     const jobs = isJob(spec.options) ? 1 : elements;
     if (jobs > 0) counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + jobs);
   }
+
   let newQueues = 0;
   for (const [queue, count] of counts) {
     const error = checkQueueSpace(state.queues, queue, count, newQueues);
     if (error !== null && !(areChildren && error.code === 'queueFull')) return error;
     if (!state.queues.byName.has(queue)) newQueues++;
   }
+
   const { settings } = state;
   const fitsAlone =
     bytes <= getStateLimit(settings) && payloadBytes <= settings.maxPayloadStorageBytes;

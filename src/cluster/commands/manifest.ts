@@ -30,6 +30,7 @@ type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
 export function applyManifest(context: ApplyContext, command: Manifest, permit: Permit): Outcome {
   const { state, index } = context;
   const { application, parts } = command;
+
   const unset = checkSecrets(state, command.secrets ?? []);
   if (unset !== null) return unset;
   const check = createPartCheck(context, command, permit);
@@ -37,11 +38,12 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     const rejection = check(part);
     if (rejection !== null) return { code: 'manifestRejected', position, rejection };
   }
+
   const nodeId = state.services.applicationNodes.get(application) ?? null;
   storeLogins(context, command);
   for (const part of parts) {
     state.recorder.beginCommand(part);
-    // A removal of what is gone already changes nothing.
+    // Removing a service or schedule that is already gone changes nothing.
     if (part.type === 'removeService') changeService(context, part);
     else if (part.type === 'removeSchedule') removeSchedule(context, part);
     else if (!isStored(context, part)) store(context, part);
@@ -50,6 +52,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
       if (volume && !volume.application) putVolume(context, { ...volume, application });
     }
   }
+
   storePolicies(context, command);
   linkVersions(
     context,
@@ -93,6 +96,7 @@ function isStored(context: CheckContext, part: Upsert): boolean {
 function checkChange(context: CheckContext, command: Manifest, part: Upsert): Outcome | null {
   if (part.type === 'upsertQueue') return checkQueueSettings(context, part);
   if (part.type === 'upsertSchedule') return checkScheduleUpsert(context, part);
+
   const existing = context.state.services.byId.get(part.settings.id);
   const isGuarded = existing !== undefined && !existing.application && !command.replace;
   if (isGuarded && mayBeFromAnotherFile(existing, part)) {
@@ -127,6 +131,7 @@ function findTarget({ services, schedules }: ClusterState, part: ManifestPart) {
     const volumes = listServiceVolumes(getVersion(service).template);
     return { kind: 'service', id: service.id, owner: service.application ?? '', volumes } as const;
   }
+
   const schedule = schedules.get(isRemoval(part) ? part.id : part.schedule.id);
   if (schedule === undefined) return undefined;
   const { id, task } = schedule;
@@ -142,9 +147,11 @@ function checkOwners(
 ): Rejection | null {
   const target = findTarget(state, part);
   let rejection = target ? checkOwner(command, target.kind, target.id, target.owner) : null;
+
   for (const name of listVolumes(part)) {
     const owner = volumeOwners.get(name);
-    // A service or schedule that mounted a volume before an application adopted it keeps it.
+    // A service or schedule that mounted a volume before an application adopted the volume may keep
+    // its mount.
     if (owner === undefined || (owner !== '' && target?.volumes.includes(name))) continue;
     rejection ??= checkOwner(command, 'volume', name, owner);
   }
@@ -158,6 +165,7 @@ function checkOwner(
   owner: string,
 ): Rejection | null {
   if (owner === application || (owner === '' && adopts.includes(`${kind} ${id}`))) return null;
+
   const other = id.startsWith(`${application}.`)
     ? 'use another name'
     : `create ${application}.${id} beside it with --no-adopt`;
@@ -168,7 +176,7 @@ function checkOwner(
   return { code: 'ownerConflict', kind, id, reason };
 }
 
-/** Whether the service has a volume, and this file is not known to be the one that has applied it. */
+/** Whether the service has a volume, and may have been applied from a different file. */
 function mayBeFromAnotherFile(
   existing: Service,
   { origin, template }: CommandOf<'upsertService'>,
@@ -176,6 +184,7 @@ function mayBeFromAnotherFile(
   const current = getVersion(existing).template;
   const volumes = listServiceVolumes(current);
   if (volumes.length === 0 || existing.isRemoving) return false;
+
   // A service from a backup of 0.3.0 has no origin until its first change.
   if (existing.origin === undefined)
     return !listServiceVolumes(template).some((each) => volumes.includes(each));

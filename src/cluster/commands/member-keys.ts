@@ -14,7 +14,10 @@ import { checkRival, findRival, type Rival, replace, replaceRival } from './uniq
 
 /* A member of a workflow looks at its unique key when its dependencies are met. */
 
-/** Whether a finished holder has done the task's work. A retry does not accept an earlier failure. */
+/**
+ * Whether the task can take the outcome of a finished holder of its key, instead of running. A
+ * retried task does not accept a failure from before its retry.
+ */
 function canShare(task: Task, holder: Task): boolean {
   const { outcome, hasRun } = getEnding(holder);
   if (outcome === 'failed' && (holder.status.finishedAt ?? 0) < task.status.retriedAt) return false;
@@ -30,14 +33,17 @@ function describeElements(task: Task): string {
 export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const { state } = context;
   const unique = task.own.unique as Unique;
+
   const { joined } = task.own.links ?? {};
   const ended = joined === undefined ? null : findEnded(context, joined);
   if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
+
   const later =
     replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
   const rival = findRival(context, task);
   // A retried task may find its own key, which its `ttl` has kept.
   const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);
+
   if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');
   else if (later) replace(context, task, later);
   else if (rival?.task != null) return waitForRival(context, task, rival);
@@ -54,12 +60,14 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
 /** Joins or replaces an unfinished task. Returns the cost in work units. */
 function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): number {
   const { onConflict } = task.own.unique as Unique;
-  // Only a holder that is not cancelled can make the task wait for ever.
+  // Waiting for the holder is a deadlock if the holder in turn waits for this task. That is only
+  // possible if the holder is kept instead of cancelled.
   const hasMembers =
     task.options.kind === 'workflow' ||
     listOpenChildren(context.state, context.state.tasks.get(rival.holderId) as Task).length > 0;
   const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
   const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
+
   if (awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id))
     refuse(context, task, rival.taskId, ', and waits for this task or for too many others');
   else if (onConflict === 'ignore') changeLinks(context, task, { joined: rival.taskId });
@@ -72,8 +80,9 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
 }
 
 /**
- * Called after a retry, whose waits may close a cycle through a joined holder. The members for
- * which the task waits look at their keys again, and so find it. Returns the cost in work units.
+ * Called after a retry. The retried task waits for other tasks again, which may close a cycle
+ * through a member that has joined the holder of its key. So every such member that the task waits
+ * for checks its key again, which detects the cycle. Returns the cost in work units.
  */
 export function recheckJoins(context: ApplyContext, id: TaskId): number {
   const { tasks, graph } = context.state;
@@ -99,8 +108,9 @@ function shareEnd(context: ApplyContext, task: TaskEntry, holder: Task): number 
 }
 
 /**
- * Gives a pending task the state and result of one that did its work, or only `fallback` if that is
- * gone. Returns the cost in work units.
+ * Finishes a pending task with the state and result of `twin`, which has done the same work. If the
+ * twin is gone, the task gets the state `fallback` without that result. Returns the cost in work
+ * units.
  */
 export function finishLike(
   context: ApplyContext,
@@ -111,6 +121,7 @@ export function finishLike(
   const { state = fallback, result = null } = twin?.status ?? {};
   const isCancelled = twin !== null && getEnding(twin).outcome === 'cancelled';
   const kept = isCancelled ? null : result;
+
   changeLinks(context, task, { hasRunElsewhere: true });
   const copy = copyResult(context.state, kept, context.lookup);
   finishTask(context, task, state as FinishedState, copy, `${state} under its unique key`);

@@ -41,11 +41,13 @@ export function finishAs(
   const [name, code] = isCaused
     ? ['DependencyError', ENDING_CODES[outcome]]
     : ['Error', ending.code];
+
   const result: AttemptResult = {
     ...NO_RESULT,
     value: tally && { ...tally, causedBy: isCaused ? cause : null },
     ...(code && { error: `${code}: ${reason}`, errors: [{ name, message: reason, code }] }),
   };
+
   if (isCaused) changeLinks(context, task, { causedBy: cause });
   finishTask(context, task, outcome === 'failed' ? 'failed' : 'cancelled', result, reason);
 }

@@ -14,7 +14,10 @@ import type { ApplyContext, ClusterState } from '../state/state.js';
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
 
-/** Time for a new owner to register, so that workers starting together do not steal one name. */
+/**
+ * A new owner has this long to register. Otherwise workers that start together could take the same
+ * name from each other.
+ */
 const RESERVATION_MS = 5000;
 
 /** A token keeps a name only once one of its workers has registered under it. */
@@ -52,10 +55,12 @@ export function checkClaim(
   if (ownsNode(state, nodeId, claimant)) return null;
   const token = state.access.tokens.get(claimant.tokenId);
   if (token === undefined) return { code: 'credentialRevoked', nodeId };
+
   if (claimant.isAgent && hasRule(state, 'agentsOwnTheirNodes')) return null;
   const owner = state.access.nodeOwners.get(nodeId);
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
   if (isAgentNode(state, nodeId, token.manager) && owner?.token.id !== token.id) return null;
+
   if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
   const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
@@ -72,9 +77,11 @@ function claimNode(
   if (ownsNode(state, nodeId, claimant)) return null;
   const rejection = checkClaim(state, nodeId, claimant, state.nowMs);
   if (rejection !== null) return rejection;
+
   const { tokens, nodeOwners } = state.access;
   if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
     evictOwner(state, claimant.tokenId);
+
   const { hash: _hash, logins: _logins, ...token } = tokens.get(claimant.tokenId) as Token;
   putOwner(state, {
     nodeId,
@@ -88,14 +95,15 @@ function claimNode(
 }
 
 /**
- * Releases the oldest name without a node. Prefers those of the claimant's token, so that a flood
- * of claims does not lock out other tokens' workers.
+ * Releases the oldest name that has no node. Names of the claimant's own token go first, so that a
+ * flood of claims does not lock out the workers of other tokens.
  */
 function evictOwner(state: ClusterState, tokenId: string): void {
   const compare = (a: NodeOwner, b: NodeOwner): number =>
     Number(b.token.id === tokenId) - Number(a.token.id === tokenId) ||
     a.claimedAt - b.claimedAt ||
     (a.nodeId < b.nodeId ? -1 : 1);
+
   let first: NodeOwner | null = null;
   for (const owner of state.access.nodeOwners.values())
     if ((first === null || compare(owner, first) < 0) && !state.nodes.has(owner.nodeId))
@@ -103,7 +111,10 @@ function evictOwner(state: ClusterState, tokenId: string): void {
   if (first !== null) releaseName(state, first.nodeId);
 }
 
-/** Records a certificate. A worker's key gets the name, which revokes other keys' certificates. */
+/**
+ * Records that a certificate was issued. For a new worker, its key becomes the owner of the node's
+ * name, which revokes the certificates of other keys for that name.
+ */
 export function issueCertificate(
   { state, index }: ApplyContext,
   { id, worker }: Extract<Command, { type: 'issueCertificate' }>,
@@ -116,6 +127,7 @@ export function issueCertificate(
     } else if (key !== renewsKey || !ownsNode(state, nodeId, worker))
       return { code: 'credentialRevoked', nodeId };
   }
+
   state.recorder.record('certificate', id, null, 'issued');
   return { code: 'ok', revision: index };
 }
@@ -129,6 +141,7 @@ export function admitWorker(
   const rejection = credential.key === null ? claimNode(state, nodeId, credential) : null;
   if (!ownsNode(state, nodeId, credential))
     return rejection ?? { code: 'credentialRevoked', nodeId };
+
   const owner = state.access.nodeOwners.get(nodeId) as NodeOwner;
   if (!owner.hasRegistered) putOwner(state, { ...owner, hasRegistered: true });
   return null;
@@ -146,7 +159,7 @@ export function releaseName({ access, dirty }: ClusterState, nodeId: NodeId): bo
   return hadOwner;
 }
 
-/** Tokens by id, including expired ones while a node that joined with them owns its name. */
+/** Tokens by id. An expired token is included as long as a node that joined with it owns a name. */
 export function revocableTokens({ access }: ClusterState): Map<string, JoinToken> {
   const tokens = new Map<string, JoinToken>(access.tokens);
   for (const { token } of access.nodeOwners.values()) tokens.set(token.id, token);

@@ -26,11 +26,13 @@ import { abandonAttempt, requestStop } from './tasks.js';
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
 /**
- * Registers a worker for a node, with the attempts that it holds. Every registration gets a new
- * session. Attempts that the state has on the node and the worker does not hold are lost, except
- * those still on their way to the same incarnation. A worker that starts takes over the node. A
- * worker that reconnects (`session` is set) does not take it back from a newer one, or two workers
- * with the same node id would take it from each other for ever.
+ * Registers a worker for a node, with the attempts that the worker holds. Every registration gets a
+ * new session. If the state has an attempt on the node that the worker does not hold, the attempt
+ * is lost, unless it may still be on its way to the same incarnation.
+ *
+ * A worker that has just started takes over the node. A worker that reconnects (`session` is set)
+ * cannot take the node back from a newer worker. Otherwise two workers with the same node id would
+ * take the node from each other forever.
  */
 export function registerNode(context: ApplyContext, command: RegisterCommand): Outcome {
   const { state, index } = context;
@@ -42,6 +44,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
     !isFromLostTimeline(state, existing, command.session)
   )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
+
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
   const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
   const applyToken = (): void => {
@@ -52,22 +55,26 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   applyToken();
   const spaceError = checkNodeSpace(state, nodeBytes(spec) - existingBytes);
   if (spaceError !== null) return spaceError;
+
   const rejection =
     command.credential === undefined
       ? null
       : admitWorker(state, command.nodeId, command.credential);
   if (rejection !== null) return rejection;
+
   // Apply the token again, because `admitWorker` may have changed the owner of the name.
   applyToken();
   state.usage.nodeBytes += nodeBytes(spec) - existingBytes;
   state.session = session(state.session + 1);
   const keep = existing === undefined ? [] : endMissingAttempts(context, existing, command);
+
   const node = existing ?? addNode(context, command);
   removeLabels(state.labels, node);
   Object.assign(node, spec);
   recountHandlers(node);
   applyDeclaredVolumes(context, node);
   addLabels(state.labels, node);
+
   node.state = node.draining ? 'draining' : 'ready';
   // A restart may have repaired the worker.
   if (node.incarnation !== command.incarnation) removeRates(context, node);
@@ -88,16 +95,19 @@ export function resumeSession(
   if (node === undefined || node.state === 'lost') return null;
   if (node.session !== command.session || node.incarnation !== command.incarnation) return null;
   if (credential !== undefined && !ownsNode(state, nodeId, credential)) return null;
+
   const spec = normalizeSpec(command);
   spec.labels = state.access.nodeOwners.get(nodeId)?.token.labels ?? command.labels;
   for (const field of Object.keys(NODE_SPEC) as (keyof NodeSpec)[])
     if (!sameJson(spec[field] as Json, node[field] as Json)) return null;
+
   const keep = held.filter(
     ({ taskId, epoch }) => node.assigned.get(taskId)?.status.epoch === epoch,
   );
   const kept = new Set(keep.map(({ taskId }) => taskId));
   for (const task of node.assigned.values())
     if (task.status.state !== 'assigned' && !kept.has(task.id)) return null;
+
   return { code: 'registered', session: node.session, keep, revision: state.revision };
 }
 
@@ -145,10 +155,12 @@ function endMissingAttempts(
     keep.push({ taskId, epoch });
     kept.add(taskId);
   }
+
   const same = node.incarnation === incarnation;
   const lost = [...node.assigned.values()].filter(
     (task) => !kept.has(task.id) && !(same && task.status.state === 'assigned'),
   );
+
   if (!same) {
     const cause = findLossCause(node, incarnation);
     const reason = cause === 'rebooted' ? 'the machine was rebooted' : 'the worker was restarted';
@@ -173,6 +185,7 @@ export function setDraining(
 ): Outcome {
   const node = context.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
+
   const { nowMs, health } = context.state;
   if (node.draining !== draining || deadlineMs !== undefined) {
     node.drainDeadline =
@@ -192,11 +205,13 @@ export function setDraining(
 export function advanceNodes(context: ApplyContext): void {
   const { nodes, health, nowMs } = context.state;
   if (health.dueAt > nowMs) return;
+
   const isDrainDue = ({ drainDeadline }: NodeEntry) => drainDeadline > 0 && drainDeadline <= nowMs;
   const due = [...nodes.values()].filter(
     (node) => isDrainDue(node) || node.failureRates.some((rate) => rateDueAt(rate) <= nowMs),
   );
-  // The order of the map differs after a restart.
+
+  // Sort the nodes, because the order of the map differs after a restart.
   for (const node of due.sort((a, b) => a.session - b.session)) {
     advanceRates(context, node);
     if (!isDrainDue(node)) continue;
@@ -204,6 +219,7 @@ export function advanceNodes(context: ApplyContext): void {
     markChanged(context, node);
     for (const task of node.assigned.values()) requestStop(context, task, { evicted: true });
   }
+
   health.dueAt = Number.POSITIVE_INFINITY;
   for (const node of nodes.values()) health.update(node);
 }
@@ -224,6 +240,7 @@ export function loseNode(
       reason: `node ${id} registered again: session ${node.session}, not ${expectedSession}`,
     };
   if (node.state === 'lost') return { code: 'stale', reason: `node ${id} is lost already` };
+
   node.state = 'lost';
   loseTasks(
     context,
@@ -252,15 +269,18 @@ export function removeNode(
     return wasReleased
       ? { code: 'ok', revision: context.index }
       : { code: 'nodeNotFound', nodeId: id };
+
   if (lostSession !== undefined && (node.session !== lostSession || node.state !== 'lost'))
     return {
       code: 'stale',
       reason: `node ${id} is not lost under session ${lostSession} any more`,
     };
+
   for (const task of [...node.assigned.values()])
     abandonAttempt(context, task, 'lost', `node ${id} was removed`);
   removeLabels(state.labels, node);
   removeRates(context, node);
+
   state.nodes.delete(id);
   state.health.candidates.clear();
   state.usage.nodeBytes -= nodeBytes(node);
@@ -269,6 +289,9 @@ export function removeNode(
   return { code: 'ok', revision: context.index };
 }
 
-/** A restored state knows only the predecessor of a worker that was restarted after the backup. */
+/**
+ * Whether the worker registered after the backup from which this state was restored. The state then
+ * knows only the worker's predecessor, so the worker must not be refused as superseded.
+ */
 const isFromLostTimeline = (state: ClusterState, node: Node, workerSession: number): boolean =>
   hasRule(state, 'rejoinAfterRestore') && node.state === 'lost' && workerSession > node.session;

@@ -7,7 +7,7 @@ import type { ApplyContext, ClusterState } from '../state/state.js';
 /** Limited, because one record holds all pauses. */
 export const MAX_PAUSES = 1000;
 
-/** Pauses a queue, or with null all jobs. A repeat keeps the first time. */
+/** Pauses a queue, or all jobs if `queue` is null. A repeat keeps the time of the first pause. */
 export function pause(
   { state, index }: ApplyContext,
   { queue, includesServices }: CommandOf<'pause'>,
@@ -17,10 +17,12 @@ export function pause(
     paused.set(ALL_SERVICES, state.nowMs);
     state.dirty.paused = true;
   }
+
   const name = queue ?? ALL_TASKS;
   if (paused.has(name)) return { code: 'ok', revision: index };
   if (paused.size >= (includesServices ? Number.POSITIVE_INFINITY : MAX_PAUSES))
     return { code: 'tooManyPauses' };
+
   paused.set(name, state.nowMs);
   recordChange(state, queue, 'active', 'paused');
   return { code: 'ok', revision: index };
@@ -31,11 +33,13 @@ export function resume(context: ApplyContext, queue: string | null): Outcome {
   const { state, index } = context;
   const name = queue ?? ALL_TASKS;
   const entry = state.queues.byName.get(name);
+
   for (const group of entry?.groups.values() ?? []) holdGroup(state.queues, group, 0);
   if (entry !== undefined && entry.heldUntil !== 0) {
     entry.heldUntil = 0;
     markQueue(state.queues, entry);
   }
+
   if (state.paused.delete(name)) {
     if (queue === null) state.paused.delete(ALL_SERVICES);
     context.placeable = true;

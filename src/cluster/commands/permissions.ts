@@ -8,9 +8,10 @@ import { checkApplication } from '../queries/applications.js';
 import { findTask } from '../queries/views.js';
 import type { Reader } from '../queries/workflows.js';
 
-/*
- * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts name. Each returns
- * null if the command may be applied. What lies in another queue is reported as not found.
+/**
+ * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts refer to. Each
+ * check returns null if the command may be applied. A target in a queue outside the scope is
+ * reported as not found.
  */
 
 export function checkTask(
@@ -60,7 +61,7 @@ export function checkService(
 ): Rejection | null {
   const service = state.services.byId.get(id);
   if (!service || !inScope(scope, service.queue)) return { code: 'serviceNotFound', id };
-  // A rollback can return to any of its versions.
+  // All versions count, because a rollback can return to any of them.
   const usesSecret = service.versions.some(({ secrets }) => secrets !== undefined);
   return usesSecret ? checkApplication(state, scope, service.application as string) : null;
 }

@@ -15,7 +15,10 @@ import { hashString } from '../state/id-hash.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { requestStop } from './tasks.js';
 
-/** The reason of a victim's attempt. It names no task, because not every reader may see that. */
+/**
+ * The reason that a preempted attempt ends with. It does not name the urgent task, because the
+ * victim's readers may not be allowed to see that task.
+ */
 export const PREEMPTED = 'preempted: more urgent work needed its room';
 
 /** Before cluster version 2 no task is preemptible, so no leader proposes this. */
@@ -26,6 +29,7 @@ export function preempt(context: ApplyContext, command: CommandOf<'preempt'>): O
   const victims = task && findVictims(context, task, command);
   if (task === undefined || !victims)
     return { code: 'stale', reason: `these stops would not let task ${taskId} start on ${nodeId}` };
+
   const serviceId = task.options.kind === 'instance' ? task.options.serviceId : null;
   const by = { taskId, queue: queueOf(task), serviceId };
   for (const victim of victims) {
@@ -44,11 +48,15 @@ export function preempt(context: ApplyContext, command: CommandOf<'preempt'>): O
       nodeId,
     );
   }
+
   events.push({ type: 'preempted', by, count: victims.size });
   return { code: 'ok', revision: context.index };
 }
 
-/** Returns null unless all of them may still be stopped, and the task could then start. */
+/**
+ * Returns the command's victims if all of them may still be stopped, and the task could then start.
+ * Otherwise returns null.
+ */
 function findVictims(
   { state }: ApplyContext,
   task: TaskEntry,
@@ -58,17 +66,22 @@ function findVictims(
   const node = nodes.get(command.nodeId);
   if (node === undefined || !needsOnlyRoom(state, task, nowMs) || isSurge(state, task)) return null;
   if (excludesNode(state, task, node) || !canColocate(state, node, task)) return null;
+
   const victims = new Set<TaskEntry>();
   for (const { taskId, epoch } of command.victims) {
     const victim = node.assigned.get(taskId);
     if (victim?.status.epoch !== epoch || !mayBeVictim(victim, task)) return null;
     victims.add(victim);
   }
+
   const future = foreseeNode(state, node, victims);
   return canPlace(future.node, task, future.load) ? victims : null;
 }
 
-/** An attempt that has run this many at-most-once steps side by side stays safe until it ends. */
+/**
+ * Once an attempt has run this many at-most-once steps side by side, its steps are no longer
+ * tracked, and the attempt cannot be preempted any more.
+ */
 const MAX_ONCE_STEPS = 16;
 
 /** Whether this is the note that a worker stores before the body of an at-most-once step. */
@@ -92,6 +105,7 @@ export function recordSavedWork(
     else if (['step', 'failure', 'backoff'].includes(entry.kind) && onceSteps.includes(hash))
       onceSteps.splice(onceSteps.indexOf(hash), 1);
   }
+
   const hasSaved = values.length > 0 || entries.some(({ kind }) => kind === 'step');
   changeHeader(context, task, { onceSteps, ...(hasSaved && { savedAt: context.state.nowMs }) });
 }

@@ -13,6 +13,7 @@ export function updatePreflights(
 ): void {
   const change = findPreflightChange(context.state, service, context.state.nowMs);
   if (change === null) return;
+
   const byNode = new Map<string, Preflight>(service.preflights?.map((each) => [each.nodeId, each]));
   for (const { nodeId } of change.forget) byNode.delete(nodeId);
   for (const nodeId of change.start) {
@@ -28,11 +29,14 @@ export function updatePreflights(
       finishedAt: 0,
     });
   }
-  // The wait for a dependency may have outlasted the deadline, which must not count against these.
+
+  // The rollout may have waited for a dependency beyond its progress deadline. That wait must not
+  // count against the first preflights, so the deadline starts again.
   const isFirst = change.start.length > 0 && !service.preflights?.length;
   const progressAt = Math.max(service.rollout.progressAt, isFirst ? context.state.nowMs : 0);
   const rollout = { ...service.rollout, progressAt };
   putService(context, { ...service, rollout, preflights: [...byNode.values()] }, false);
+
   for (const { taskId } of change.cancel)
     cancel(context, taskId, 'its service does not need it any more');
 }

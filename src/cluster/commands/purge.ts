@@ -52,6 +52,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   const slot = findSlot(state.finished, id, lookup);
   if (slot === null || slot.isDeleted) return { code: 'taskNotFound', taskId: id };
+
   const task = slot.getTask();
   state.recorder.record(
     EVENT_KINDS[task.options.kind],
@@ -60,6 +61,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
     null,
     getEventQueues(task),
   );
+
   removeHalt(state.queues, id);
   if (hasRule(state, 'purgeFreesUniqueKey') && task.status.state !== 'succeeded')
     state.uniqueKeys.dropRetained(task);
@@ -75,6 +77,7 @@ export function markRetried(context: ApplyContext, task: Task): void {
   if (!slot.isDeleted && isJob(task.options)) state.counts[outcome]--;
   if (typeof task.status.result?.payload === 'object')
     deletePayload(state, task.status.result.payload.id);
+
   const tombstone: Tombstone = {
     state: 'retried',
     heldUntil: state.nowMs + MAX_LIST_MS,
@@ -98,12 +101,14 @@ function clearSlots(
       : reviseTombstone(slot, needs, nowMs);
     if (tombstone !== null) tombstones.push([slot, tombstone]);
   }
+
   for (const [slot, { task }] of tombstones) {
-    // Everything of a retried task belongs to its next run.
+    // The payloads and the history of a retried task now belong to its next run.
     if (slot.state === 'retried') continue;
     if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
-    // No task can come to depend on one whose outcome is forgotten.
+    // Once a task's outcome is forgotten, no new task can depend on it, so its early end can go.
     if (graph.earlyEnds.size > 0 && !task?.status.finishedSeq) graph.removeEarlyEnd(slot.id);
+
     if (!slot.mayHavePayloads) continue;
     const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
     const purged = slot.getTask();
@@ -111,10 +116,14 @@ function clearSlots(
     const { history } = purged.status;
     if (history !== null && !task?.status.history) state.histories.drop(history);
   }
+
   Slot.replace(state.finished, tombstones);
 }
 
-/** The tombstone of a task that nothing needs. Within the retry window, it recognizes a repeat. */
+/**
+ * The tombstone of a task that nothing needs any more. Within the retry window, the tombstone keeps
+ * a digest of the task, so that a repeated submit is recognized.
+ */
 function rememberSubmit(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): Tombstone {
   // PERF: old tasks need no decoding.
   if (slot.finishedAt + retryWindowMs <= nowMs) return EMPTY;
@@ -124,12 +133,16 @@ function rememberSubmit(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): 
   return { state: 'deleted', heldUntil, task: withoutOutcome(digestTask(purged)) };
 }
 
-/** The next tombstone of a slot that has one, or null if it stays as it is. */
+/**
+ * Reviews a slot that already has a tombstone. Returns the new tombstone, or null for no change.
+ */
 function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombstone | null {
   if (slot.heldUntil <= nowMs) return needs.keep(slot, 0) ?? EMPTY;
   if (!needs.hasUnusedPayload(slot)) return null;
+
   const kept = slot.getTask();
-  // Only a member's tombstone can have the whole spec. A second digest would change the hash.
+  // Only a member's tombstone can still have the whole spec. Other tombstones hold a digest, and
+  // digesting that again would change its hash.
   const task = kept.own.links && !kept.own.links.isDigest ? digestTask(kept) : kept;
   const rest = needs.isDependency(task.id) ? task : withoutOutcome(task);
   return { state: 'deleted', heldUntil: slot.heldUntil, task: rest };
@@ -139,10 +152,12 @@ function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombston
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
-/** `since` is the revision of its submit. */
+/** `since` is the revision at which the workflow was submitted. */
 type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
 
-/** Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md). */
+/**
+ * Finds out which finished tasks others still need, for one command (docs/decisions/workflows.md).
+ */
 export class Needs {
   readonly #context: Reader;
   readonly #keepsInputs: boolean;
@@ -160,11 +175,13 @@ export class Needs {
     const isDependency = this.isDependency(slot.id);
     // PERF: other tasks need no decoding.
     if (slot.state === 'retried' || (!isDependency && !slot.isMember)) return null;
+
     const task = slot.getTask();
     const workflow = this.#findNeededParent(task);
     const isPart = workflow !== null || this.#isNeededByOwner(task);
     const isNeeded = isDependency || isPart;
     if (task.status.finishedAt === null || !isNeeded) return null;
+
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
     const isKept = slot.isDeleted || (isPart && this.#keepsInputs && mayRerun);
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
@@ -180,7 +197,9 @@ export class Needs {
     return targets.size > 0 && targets.has(id);
   }
 
-  /** Whether the tombstone has kept an input or result as a payload, which nothing needs any more. */
+  /**
+   * Whether the tombstone has kept an input or result as a payload, which nothing needs any more.
+   */
   hasUnusedPayload(slot: Slot): boolean {
     if (!slot.isDeleted || !slot.mayHavePayloads) return false;
     const task = slot.getTask();
@@ -190,7 +209,10 @@ export class Needs {
     return (hasInput || hasUnusedResult) && this.#findNeededParent(task) === null;
   }
 
-  /** Whether it is the workflow of children whose parent is unfinished, or can be retried. */
+  /**
+   * Whether this is the workflow of a task's children, and that task is unfinished or can be
+   * retried.
+   */
   #isNeededByOwner({ submitted, own: { links } }: Task): boolean {
     const { state } = this.#context;
     const owner =
@@ -214,6 +236,7 @@ export class Needs {
     const slot = findSlot(state.finished, id, lookup);
     const task = state.tasks.get(id) ?? slot?.getTask();
     if (task?.options.kind !== 'workflow') return null;
+
     const parent = this.#findNeededParent(task);
     const isNeeded =
       (slot?.isDeleted !== true && !isComplete(task)) ||
@@ -225,7 +248,9 @@ export class Needs {
   }
 }
 
-/** A workflow has no input that could hold the `hash`, so it is added to its digest. */
+/**
+ * A workflow has no input that could hold the `hash`, so the hash is appended to `workflow.digest`.
+ */
 function digestLinks(links: TaskLinks, hash: string): TaskLinks {
   if (links.workflow === undefined) return { ...links, isDigest: true };
   const { template, members, inputs, matrix, parameters, ...workflow } = links.workflow;
@@ -244,8 +269,10 @@ export function digestSpec(spec: FullSpec): FullSpec {
     unique: null,
     links: links && digestLinks(links, hash),
   });
+
   if (spec.run.type === 'workflow') return digest;
-  // The data is gone by the time of a repeat, so only what its sender declared can be compared.
+  // A payload's data will be gone when the submit is repeated, so only the type and the SHA-256
+  // that its sender declared can be compared.
   const { input } = spec;
   return spec.run.type === 'handler'
     ? {
@@ -262,7 +289,9 @@ const digestTask = (task: FullTask): FullTask =>
     logs: NEW_STATUS.logs,
   });
 
-/** What recognizes a repeated submit. No task can come to depend on it. */
+/**
+ * Keeps only what is needed to recognize a repeated submit. No new task can depend on the result.
+ */
 function withoutOutcome(digest: FullTask): FullTask {
   const { state, original } = digest.status;
   return createTask(digest, digest.submitted, 0, { ...NEW_STATUS, state, original });

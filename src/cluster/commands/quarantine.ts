@@ -37,8 +37,8 @@ export type LossCause = 'restarted' | 'rebooted' | 'replaced' | 'silent' | 'stop
 
 /**
  * Ends the attempts of `tasks`, which ran side by side. `outageAt` is a time at which all managers
- * were down. A worker that ended with them was probably ended from outside, as when a single agent
- * is killed, so that proves nothing.
+ * were down. A worker that ended together with the managers was probably ended from outside, as
+ * when a single agent is killed. Such a loss does not prove that a task is poisonous.
  */
 export function loseTasks(
   context: ApplyContext,
@@ -57,24 +57,29 @@ export function loseTasks(
       );
     return;
   }
+
   const { nowMs } = context.state;
   const jobs = tasks.filter((task) => isJob(task.options));
   const isCrash = cause !== 'silent' && cause !== 'rebooted';
   const excusesFirstCrash = hasRule(context.state, 'suspectAtSecondLoss');
   const suspects = new Set(isCrash && !excusesFirstCrash ? jobs : jobs.filter(wasLostBefore));
+
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
   const quarantinedUntil = nowMs + Math.min(MIN_QUARANTINE_MS + 2 * ranMs, MAX_QUARANTINE_MS);
+
   for (const task of tasks) {
-    // A task that has finished a step since its last loss has none that counts.
+    // Earlier losses do not count if the task has finished a step since then.
     const isExcused = countLosses(task) === 0 || lastAttempt(task).assignedAt <= outageAt;
     const wasQuarantined = task.status.quarantinedUntil > nowMs;
     const isPoison = cause === 'restarted' && wasQuarantined && !isExcused;
-    // The node is empty now. During a backoff, other jobs would fill it, and outlast the quarantine.
+    // A newly quarantined task needs an empty node, and this node is empty now. During a backoff,
+    // other jobs would fill the node and outlast the quarantine, so skip the backoff.
     const delayMs =
       excusesFirstCrash && cause === 'restarted' && suspects.has(task) && !wasQuarantined
         ? 0
         : null;
+
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison, delayMs);
   }

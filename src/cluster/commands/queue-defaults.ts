@@ -24,7 +24,9 @@ export function getExplicitMask(given: OptionChanges): number {
   return mask;
 }
 
-/** Takes the options in `mask` that the caller left out from `defaults`. */
+/**
+ * Fills in the options that the caller left out with `defaults`. Only options in `mask` are filled.
+ */
 function inherit(spec: FullSpec, defaults: QueueDefaults, mask: number): FullSpec {
   const { options } = spec;
   const inherited = { inheritedMask: options.inheritedMask };
@@ -43,6 +45,9 @@ export function withQueueDefaults(queues: Queues, spec: FullSpec): FullSpec {
   return defaults === QUEUE_SETTINGS.defaults ? spec : inherit(spec, defaults, ~0);
 }
 
-/** A repeated submit with the defaults that the first one got, which may have changed since. */
+/**
+ * Gives a repeated submit the defaults that the first submit got, because the queue's defaults may
+ * have changed since.
+ */
 export const withDefaultsOf = (first: FullSpec, spec: FullSpec): FullSpec =>
   inherit(spec, first.options, first.options.inheritedMask);

@@ -45,6 +45,7 @@ export function checkQueueSettings(context: CheckContext, command: Upsert): Outc
   if (Object.keys(next.groupLimits).length > MAX_GROUP_LIMITS)
     return { code: 'tooManyGroupLimits', queue: name };
   if (next.haltOnFailure && !next.ordered) return { code: 'haltNeedsOrder', queue: name };
+
   const bytes =
     (queues.byName.has(name) ? 0 : QUEUE_BYTES) +
     groupLimitsBytes(next) -
@@ -52,8 +53,10 @@ export function checkQueueSettings(context: CheckContext, command: Upsert): Outc
   const error =
     checkQueueCount(queues, name, planned.queues) ?? checkSpace(state, bytes, planned.bytes);
   if (error !== null) return error;
+
   planned.bytes += bytes;
   if (!queues.byName.has(name)) planned.queues++;
+
   const isOrdering = next.ordered && !current.ordered;
   const waiting = isOrdering ? countWaitingInGroups(state, name) : 0;
   return waiting > 0 ? { code: 'orderConflict', queue: name, waiting } : null;
@@ -74,8 +77,9 @@ export function storeQueue(state: ClusterState, command: Upsert): void {
 }
 
 /**
- * The tasks of a queue that wait for others, or are yet to be created. What they wait for
- * may be behind them in their group, so that under `ordered` neither would ever run.
+ * Counts the tasks of a queue that wait for other tasks, or have yet to be created. Such a task may
+ * wait for a task that is behind it in its group. If the queue became `ordered`, neither task would
+ * ever run.
  */
 function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
   let count = 0;
@@ -83,6 +87,7 @@ function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): nu
     const ownerId = node.workflow && tasks.get(node.id)?.own.links?.owner;
     const owner = ownerId && tasks.get(ownerId);
     if (owner && schedulingQueueOf(owner) === queue) count++;
+
     const unexpanded = node.workflow?.record.unexpanded ?? 0;
     if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
     const template = node.workflow?.spec?.template;
@@ -101,7 +106,7 @@ export function resetQueue({ state, index }: ApplyContext, name: string): Outcom
 
 /** A field whose default is an object is a section, which is patched in turn. */
 function patch<Table extends object>(defaults: Table, current: Table, changes: object): Table {
-  // A Map, because the name of a group may be that of an inherited property.
+  // Use a Map, because a group may be named like an inherited property, such as `constructor`.
   const result = new Map(Object.entries(current));
   for (const [name, value] of Object.entries(changes)) {
     const fallback = Object.hasOwn(defaults, name) ? defaults[name as keyof Table] : undefined;
@@ -131,15 +136,18 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   const { queues, nowMs } = state;
   const before = queue.settings;
   const { rateLimit, perGroup, groupLimits, ordered } = before;
+
   queue.settings = next;
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   if (!hasQuota(next)) queue.countedSince = null;
   const countedSince = getCountedSince(state, queue);
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs, countedSince);
   markQueue(queues, queue);
+
   if (!next.ordered)
     for (const heap of queue.halts.values())
       while (heap.first !== undefined) removeHalt(queues, heap.first.halt.taskId);
+
   if (ordered !== next.ordered) regroup(state, queue);
   const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);
   const named = Object.keys({ ...groupLimits, ...next.groupLimits });
@@ -153,7 +161,10 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   }
 }
 
-/** Moves the tasks without a group into the group that an ordered queue has for them, or out of it. */
+/**
+ * An ordered queue keeps its tasks without a group in a group with an empty name. This function
+ * moves those tasks into or out of that group when `ordered` changes.
+ */
 function regroup({ queues, tasks, nowMs }: ClusterState, queue: QueueEntry): void {
   if (queue.classes.size === 0) return;
   const moved = [...tasks.values()]
@@ -163,6 +174,7 @@ function regroup({ queues, tasks, nowMs }: ClusterState, queue: QueueEntry): voi
     const isDue =
       task.queued === 'listed' || task.queued === 'requeued' || task.queued === 'grouped';
     const active = task.status.state === 'pending' ? 0 : 1;
+
     if (isDue) dequeue(queues, task);
     if (task.lane === null) joinGroup(queues, task).active += active;
     else {

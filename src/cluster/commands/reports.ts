@@ -57,7 +57,7 @@ const REPORTED_AS: { readonly [Outcome in AttemptOutcome]?: FinalItem['state'] }
 
 /** How many times nodes may reject a task without that counting as an attempt. */
 const MAX_REJECTIONS = 8;
-/** A report is never rejected, so what it adds to the state is short. */
+/** A report is accepted even if the state is full, so the reason that it adds must be short. */
 const MAX_REVOCATION_CHARS = 200;
 
 /** Rejects reports under an old session or from a lost node: the worker must register again. */
@@ -72,11 +72,13 @@ export function report(
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.session !== session || node.state === 'lost')
     return { code: 'sessionSuperseded', nodeId };
+
   if (volumes !== undefined) applyGenerations(context, node, volumes);
   const verdicts: ReportVerdict[] = [];
   const decisions: ReportDecision[] = [];
   const writes: WriteReceipt[] = [];
   for (const item of items) verdicts.push(reportItem(context, node, item, decisions, writes));
+
   const outcome = { code: 'reported', verdicts, revision: context.index } as const;
   const decided = decisions.length === 0 ? outcome : { ...outcome, decisions };
   return writes.length === 0 ? decided : { ...decided, writes };
@@ -95,14 +97,17 @@ function reportItem(
       retryChildren(context, task);
     applyToCurrent(context, node, task, item);
     addDecision(decisions, task, item);
+
     if (item.state !== 'running' || item.write === undefined) return 'accepted';
     const refusal = writeHistory(context, node, task, item.write);
     const length = task.status.history?.length ?? 0;
     writes.push({ epoch: item.epoch, length, ...(refusal?.error && { error: refusal.error }) });
     return refusal?.verdict ?? 'accepted';
   }
+
   if (item.state === 'running' && item.write && resume(context, node, item, item.write))
     return 'accepted';
+
   const existing =
     context.state.tasks.get(item.taskId) ??
     findFinished(context.state.finished, item.taskId, context.lookup);
@@ -135,6 +140,7 @@ function applyToCurrent(
     }
     return;
   }
+
   switch (item.state) {
     case 'running':
       markRunning(context, task, item.progress);
@@ -176,6 +182,7 @@ function applyFailure(
     endAttempt(context, task, 'skipped', skip.error, skip);
     return;
   }
+
   const isFinal =
     result.nonRetryable ||
     (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
@@ -184,6 +191,7 @@ function applyFailure(
     !wasStopped &&
     (rejected === true || (blamesNode && task.options.maxAttempts > 1)) &&
     addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
+
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
   endAttempt(context, task, outcome, formatReason(result), result, isFinal, delayMs);
@@ -194,6 +202,7 @@ function toSkip(task: TaskEntry, result: AttemptResult): AttemptResult | null {
   const code = ENDING_CODES.skipped;
   if (result.nonRetryable && result.errors[0]?.code === code) return result;
   if (!task.options.skipExitCodes.includes(result.exitCode ?? 0)) return null;
+
   const message = `exit code ${result.exitCode}`;
   return {
     ...result,
@@ -229,10 +238,12 @@ function applyRelease(context: ApplyContext, task: TaskEntry, item: FinalItem): 
   const { result, postpone, rejected } = item;
   const outcome = getReleaseOutcome(task, item);
   if (task.options.kind === 'instance' && !rejected) onInstanceReleased(context, task);
+
   // A postponed instance would keep its service below strength, so it is only released.
   if (postpone !== undefined && isJob(task.options)) {
     const delayMs = applyDelay(context, task, postpone);
-    // Unless a hold makes the others wait too, it goes behind them. It may be waiting for their work.
+    // The postponed task goes behind the other tasks, because it may be waiting for their work. It
+    // keeps its place only if a hold makes the other tasks wait too.
     if (delayMs === postpone.delay)
       changeTask(context, task, { postponedSeq: ++context.state.queuedSeq, begunPlace: 0 });
     endAttempt(context, task, 'postponed', formatReason(result), result, false, delayMs);
@@ -262,6 +273,7 @@ function markRunning(context: ApplyContext, task: TaskEntry, progress: Progress 
       stopTimeout: task.options.stopTimeout,
     });
   }
+
   if (progress === null || sameJson(progress as never, task.status.progress as never)) return;
   changeTask(context, task, { progress });
   events.push({ type: 'progressed', taskId: task.id });
@@ -276,7 +288,7 @@ function formatReason({ error, exitCode, signal }: AttemptResult): string | null
 /**
  * The verdict on a report about an attempt that has ended. A worker repeats a report if it did not
  * get the response, so a report that was accepted is accepted again, without effect. A task keeps
- * only its last attempts; older ones have a smaller epoch than those.
+ * only its last attempts, so an epoch below theirs is taken to belong to a dropped attempt.
  */
 function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
   for (const attempt of task.status.attempts) {
@@ -286,6 +298,7 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
     const reported = (outcome && REPORTED_AS[outcome]) ?? outcome;
     return reported === item.state ? 'accepted' : 'superseded';
   }
+
   const oldest = task.status.attempts[0];
   return oldest !== undefined &&
     task.status.attempts.length === MAX_RETAINED_ATTEMPTS &&

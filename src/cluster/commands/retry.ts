@@ -55,10 +55,10 @@ import { EDGES_PER_WORK_UNIT, getSearchCost } from './members.js';
 import { markRetried } from './purge.js';
 import { addTask, cancelChildren, requeue } from './tasks.js';
 
-/** A retry writes a pack of finished tasks again. */
+/** Retrying a member costs this many work units, because it rewrites a pack of finished tasks. */
 const WORK_PER_RETRY = 4;
 
-/** The work done so far, to which the checks add theirs. */
+/** The work units spent so far. Each check adds its own cost. */
 type Cost = { units: number };
 
 /** What a retry does with the steps of a handler. The fields are those of the command `retry`. */
@@ -68,11 +68,14 @@ interface StepChoices {
 }
 
 /**
- * Retries a task on request. A task in backoff may start at once. A task that failed or was
- * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
- * its last attempts and the time of its submit. What follows it in its workflow runs again too.
- * A task that halts its group returns to its place there.
- * A handler continues after its finished steps, unless it is to start `fresh`.
+ * Retries a task on request.
+ *
+ * - A task in backoff may start at once.
+ * - A task that failed or was cancelled goes to the end of the queue, with all its attempts
+ *   available again. It keeps its id, its last attempts and the time of its submit. The tasks that
+ *   follow it in its workflow run again too.
+ * - A task that halts its group returns to its old place in that group.
+ * - A handler continues after its finished steps, unless `fresh` is set.
  */
 export function retryTask(
   context: ApplyContext,
@@ -90,7 +93,8 @@ export function retryTask(
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
 
   if (unfinished !== undefined) {
-    // A repeat of the request finds the task retried, and perhaps with its first checkpoints.
+    // If the request is repeated, the task has already been retried, and may have new checkpoints.
+    // Such a repeat must not be rejected.
     const isRepeat =
       state.nowMs - unfinished.status.retriedAt < RETRY_GRACE_MS && unfinished.status.retriedAt > 0;
     if (fresh && unfinished.status.history !== null && !isRepeat)
@@ -105,20 +109,21 @@ export function retryTask(
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
+
   const rejection = reopenOnRequest(context, finished, dependents, choices);
   if (rejection !== null) return rejection;
   retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
   return { code: 'ok', revision: index };
 }
 
-/** No member of a workflow that was skipped has had its chance. */
+/** If a workflow was skipped, none of its members has run, so a retry selects all of them. */
 const selectMembers = (task: Task) => (getEnding(task).outcome === 'skipped' ? 'all' : 'failed');
 
 const SELECTIONS = ['none', 'failed', 'all'] as const;
 
 /**
- * Lets `retryNext` visit the members from index `next` on, if `id` is an unfinished workflow. A
- * retry in progress is widened.
+ * If `id` is an unfinished workflow, asks `retryNext` to visit its members from index `next` on. If
+ * a retry is already in progress, that retry is widened to cover both requests.
  */
 function retryMembers(
   { state }: ApplyContext,
@@ -134,6 +139,7 @@ function retryMembers(
   if (entry === undefined) return;
   const { failed, cancelled } = entry.record;
   if (entry.spec?.array !== undefined && selects === 'failed' && failed + cancelled === 0) return;
+
   const begun = entry.record.retry ?? {
     selects,
     dependents,
@@ -165,6 +171,7 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
     graph.update(entry, { retry: null });
     return 1 + entry.members.size / EDGES_PER_WORK_UNIT + recheckJoins(context, record.id);
   }
+
   const id = memberId(record.id, workflow, retry.next);
   const member = tasks.get(id) ?? findRemains(context, id);
   const dependencies = (member?.own.links?.dependsOn ?? []).flatMap(
@@ -173,22 +180,29 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
   const reopened = dependencies.flatMap(({ own: { links }, queuedSeq }) =>
     links?.parent === record.id && queuedSeq > retry.afterSeq ? links : [],
   );
-  // Whatever an outdated member has done, it did so before a dependency that now runs again.
+
+  // A member is outdated if one of its dependencies runs again, because whatever the member has
+  // done was based on the dependency's earlier run.
   const isOutdated = retry.selects === 'all' || reopened.some((links) => !links.keepsFollowers);
   const wantsFailed = retry.selects === 'failed' || reopened.length > 0;
   let { next } = retry;
   let { notRetried } = record;
   const cost = { units: 1 + dependencies.length };
+
   const node = graph.nodes.get(id);
   const isStopping = node?.workflow?.record.stop != null;
   const mustWait =
     (isOutdated && node?.isActive === true) || ((isOutdated || wantsFailed) && isStopping);
   if (!mustWait) next++;
+
+  // An unfinished member forgets outdated work, and passes the retry on to its own members.
   if (node !== undefined && !mustWait && isOutdated) startAfresh(context, member as TaskEntry);
   if (node?.joined && !mustWait && isOutdated)
     changeLinks(context, member as TaskEntry, { joined: undefined });
   if (node !== undefined && !mustWait && (isOutdated || wantsFailed))
     retryMembers(context, id, isOutdated ? 'all' : 'failed', retry);
+
+  // A finished member is reopened if it is outdated, or if it did not succeed and is selected.
   if (node === undefined && member !== null) {
     context.packBudget?.addFinished(member);
     const { outcome, isAllowed } = getEnding(member);
@@ -209,26 +223,35 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
     }
     if (!tasks.has(id)) holdFollowers(context, member, dependencies, cost);
   }
+
   const waitsFor = mustWait || graph.workflows.get(id)?.record.retry != null ? id : null;
   graph.update(entry, { retry: { ...retry, next, waitsFor }, notRetried });
   return cost.units;
 }
 
-/** Makes what follows a finished member wait for those of its dependencies that run again. */
+/**
+ * Suppose that C depends on B, and B on A. If A runs again while B stays finished, C must still
+ * wait for A. Here `member` is B, and `before` has its dependencies.
+ */
 function holdFollowers(context: ApplyContext, member: Task, before: Task[], cost: Cost): void {
   const { tasks, graph } = context.state;
   const { id, queuedSeq } = member;
   const ids = before.map((task) => task.id);
   const waitsFor = ids.filter((each) => tasks.has(each) || graph.earlyEnds.has(each));
   if (waitsFor.length === 0) return;
-  // In an ordered group, the retried task may be behind such a follower.
+  // In an ordered group, the retried task may be behind a follower, which then must not wait for
+  // it.
   if (graph.targets.has(id) && waitsInOrderedGroup(context.state, waitsFor, cost)) return;
+
   graph.removeEarlyEnd(id);
   graph.addEarlyEnd({ id, queuedSeq, waitsFor }, (each) => findEnded(context, each));
   graph.setEnd(id, member);
 }
 
-/** Reopens a task after its workflows. Returns null, or why nothing was changed. */
+/**
+ * Reopens the workflows that contain a task, and then the task. Returns null, or why nothing was
+ * changed.
+ */
 function reopenOnRequest(
   context: ApplyContext,
   task: Task,
@@ -242,19 +265,25 @@ function reopenOnRequest(
     checkRetry(context, task, { units: 0 }, choices) ??
     reopenParent(context, task, dependents);
   if (rejection !== null) return rejection;
+
   const parent = task.own.links?.parent;
   const { names, failFast } = (parent && state.graph.workflows.get(parent)?.spec) || {};
-  // What failFast has cancelled has ended because of the task too, wherever it is in the graph.
+  // Members that `failFast` has cancelled count as dependents of this task, wherever they are in
+  // the graph, because they too have ended because of it.
   if (parent && failFast && dependents) retryMembers(context, parent, 'failed', choices);
   else if (parent && names)
     retryMembers(context, parent, 'none', {}, names.indexOf(task.id.slice(parent.length + 1)) + 1);
+
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
   reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, choices);
   if (state.graph.targets.has(task.id)) recheckJoins(context, task.id);
   return null;
 }
 
-/** Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work units. */
+/**
+ * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
+ * units.
+ */
 function reopen(
   context: ApplyContext,
   finished: Task,
@@ -267,11 +296,13 @@ function reopen(
   const unique = passesKeyHolder(state, finished) ? null : finished.own.unique;
   const workflow = workflowOf(finished);
   const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
+
   removeHalt(state.queues, finished.id);
   markRetried(context, finished);
   state.graph.onRetried(finished);
   for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
   if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
+
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
   const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
@@ -282,14 +313,16 @@ function reopen(
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
+
   const task = state.tasks.get(finished.id) as TaskEntry;
   if (fresh) dropHistory(context, task);
   return reopenHistory(context, task, abortedSteps);
 }
 
 /**
- * Retries the children for which a retried task waits. That happens only when the task runs again,
- * or they would bypass its unique key, its group and the `maxParallel` of its array.
+ * Retries the children for which a retried task waits. This happens only when the task runs again.
+ * Otherwise the children would bypass the task's unique key, its group and the `maxParallel` of its
+ * array.
  */
 export function retryChildren(context: ApplyContext, task: TaskEntry): void {
   const { histories, tasks } = context.state;
@@ -336,6 +369,7 @@ function reopenParent(context: ApplyContext, task: Task, dependents: boolean): O
     parent.own.links?.isDigest === true
   )
     return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
+
   if (parent.status.state === 'succeeded' && task.status.state !== 'failed')
     return rejected(task.id, `its workflow ${id} has succeeded`);
   if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, dependents);
@@ -354,7 +388,10 @@ function passesKeyHolder(state: ClusterState, task: Task): boolean {
   return holder?.retained === null && waitsForRetry(state, holder.taskId, task.id);
 }
 
-/** A retry takes no key from another task. Only a member can join that task instead. */
+/**
+ * A retry never takes a unique key away from another task, so a taken key is a conflict. The
+ * exception is a member with `ignore`, which can join the holder instead.
+ */
 function checkKey(state: ClusterState, task: Task): Outcome | null {
   const { uniqueKeys, nowMs } = state;
   const { unique, links } = task.own;
@@ -366,7 +403,10 @@ function checkKey(state: ClusterState, task: Task): Outcome | null {
     : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
 }
 
-/** A run follows the present `overlap` of its schedule, although it may lack the key for that. */
+/**
+ * The retry of a scheduled run obeys the schedule's current `overlap`, even if the run was
+ * submitted without the unique key that enforces that setting.
+ */
 function checkOverlap(state: ClusterState, task: Task): Outcome | null {
   const { schedules } = state;
   const schedule = schedules.get(scheduleId(task.options.scheduleId));
@@ -383,6 +423,7 @@ function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | nu
   const { id } = task;
   const { links } = task.own;
   if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
+
   for (const each of links?.dependsOn ?? []) {
     const dependency = dependencyId(each);
     const found = tasks.get(dependency) ?? findRemains(context, dependency);
@@ -398,15 +439,18 @@ function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome 
   const { tasks, graph, queues } = context.state;
   const halt = findOwnHalt(context.state, spec.id);
   if (graph.targets.size === 0 && halt === undefined) return null;
+
   const lineage: TaskSpec[] = [];
   for (let next: TaskSpec | undefined = spec; next !== undefined; ) {
     lineage.push(next);
     const parent: TaskId | undefined = next.own.links?.parent;
     next = parent && (tasks.get(parent) ?? findRemains(context, parent) ?? undefined);
   }
+
   if (halt !== undefined) return checkOldPlace(context.state, halt, lineage, cost);
   const awaited = lineage.find(({ id }) => graph.targets.has(id));
   if (awaited === undefined) return null;
+
   // Other members of an awaited workflow were checked when they were retried, and so was an
   // unfinished workflow.
   const dependencies = lineage
@@ -415,13 +459,17 @@ function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome 
     .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
   if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies, cost))
     return null;
+
   return rejected(
     spec.id,
     `it would wait for a group that runs in order, and unfinished tasks depend on ${awaited.id}: wait for them, or cancel them`,
   );
 }
 
-/** The same for a task that returns to its place. `lineage` has the task, and then its workflows. */
+/**
+ * Like `checkOrder`, for a task that returns to its old place in a halted group. `lineage` has the
+ * task, and then its workflows.
+ */
 function checkOldPlace(
   state: ClusterState,
   halt: Halt,
@@ -431,10 +479,13 @@ function checkOldPlace(
   const group = state.queues.byName.get(halt.queue)?.groups.get(halt.group);
   const previous = group && findOldPlace(group, halt.groupSeq);
   const next = previous ? previous.next : group?.first;
+
   const before = lineage.flatMap((task) => task.own.links?.dependsOn.map(dependencyId) ?? []);
-  // PERF: the task before it can wait for it only through a dependency or children.
+  // PERF: the previous task in the group can wait for the retried task only through a dependency or
+  // children, so it is searched only in those cases.
   if (previous && lineage.some(({ id, own }) => state.graph.targets.has(id) || own.links?.owner))
     before.push(previous.id);
+
   const awaited = findAwaited(state, before);
   cost.units += getSearchCost(awaited);
   if ([...lineage, next].every((task) => task == null || awaited?.ends.has(task.id) === false))
@@ -450,6 +501,7 @@ function waitsInOrderedGroup(state: ClusterState, ids: TaskId[], cost: Cost): bo
   const { tasks, queues } = state;
   if (ids.length === 0 || ![...queues.byName.values()].some(({ settings }) => settings.ordered))
     return false;
+
   const isBehind = (task: TaskEntry | undefined): boolean =>
     task !== undefined && isInOrderedGroup(queues, task) && task.previous !== null;
   const awaited = findAwaited(state, ids);
@@ -478,6 +530,7 @@ function checkRetry(
       id,
       `it was a preflight or the beforeRollout of service ${serviceId}: apply that again`,
     );
+
   const error = finished.status.result?.errors.at(-1);
   if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)
     return rejected(id, `after disk damage, ${error.message}: submit a new task`);
@@ -519,6 +572,7 @@ function endBackoff(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
   for (const wait of state.histories.listWaits(task.id))
     if (wait.kind === 'backoff') endStepBackoff(context, task, wait);
+
   if (task.status.state !== 'pending' || task.status.backoffUntil <= state.nowMs) return;
   dequeue(state.queues, task);
   changeTask(context, task, { backoffUntil: 0 });

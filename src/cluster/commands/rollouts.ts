@@ -70,7 +70,9 @@ export function putService(context: ApplyContext, service: Service, isEvent = tr
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }
 
-/** Stores a service with the places that it should have now, and one more on each of `added`. */
+/**
+ * Stores a service with the places that it should have now, plus a place on each node of `added`.
+ */
 export function putWithPlaces(
   context: ApplyContext,
   service: Service,
@@ -79,11 +81,13 @@ export function putWithPlaces(
   const { state } = context;
   const before = state.services.byId.get(service.id)?.places ?? [];
   const places = findPlaces(state, { ...service, places: before }, added);
+
   const changed = new Set(before.map(({ nodeId }) => nodeId));
   for (const each of places)
     if (isSame(each, state.services.placesOn(each.nodeId).get(service.id)))
       changed.delete(each.nodeId);
     else changed.add(each.nodeId);
+
   state.services.put({ ...service, places });
   for (const nodeId of changed) updateKeptRoom(state, nodeId);
   if (changed.size > 0) context.placeable = true;
@@ -96,7 +100,8 @@ export function beginRollout({ state }: ApplyContext, id: string): Rollout {
   const broken = new Set(all.map(({ nodeId }) => nodeId as NodeId));
   for (const each of all)
     if (hasWorked(before as Service, each, nowMs)) broken.delete(each.nodeId as NodeId);
-  // What an unfinished update has done to a node does not count against the node.
+
+  // If an unfinished update has broken the service on a node, the node does not count as broken.
   const isUpdating = before?.stableVersion != null && before.stableVersion !== before.version;
   return {
     state: 'progressing',
@@ -110,14 +115,20 @@ export function beginRollout({ state }: ApplyContext, id: string): Rollout {
   };
 }
 
-/** A mount that stops being shared has its data where it was used, above all where it serves. */
+/**
+ * The nodes that have the service's data under the version `target`. If a mount stops being shared,
+ * its data is on the nodes whose instances have written to it. Nodes with a healthy instance of the
+ * stable version come first.
+ */
 function findDataNodes(service: Service, target: ServiceVersion, all: ObservedInstance[]) {
   if (!isBoundToData(target)) return service.dataNodeIds;
+
   const users = all.filter(({ instance, state, nodeId }) => {
     const version = getVersion(service, instance.version);
     if (state === 'pending' || nodeId === null || isBoundToData(version)) return false;
     return getWrittenSources(version).some((each) => getWrittenSources(target).includes(each));
   });
+
   const stable = users.filter(({ instance }) => instance.version === service.stableVersion);
   const rank = (id: NodeId): number => {
     const there = stable.filter(({ nodeId }) => nodeId === id);
@@ -132,7 +143,10 @@ const getWrittenSources = ({ template: { task } }: ServiceVersion): string[] =>
     .filter(({ readOnly }) => !readOnly)
     .map(({ source }) => source);
 
-/** Makes `target` the desired version. The instances of `twin`, which runs the same, become its own. */
+/**
+ * Makes `target` the desired version. `twin` is a version that runs exactly the same, so its
+ * instances are handed over to `target` instead of being replaced.
+ */
 export function switchVersion(
   context: ApplyContext,
   service: Service,
@@ -146,6 +160,7 @@ export function switchVersion(
   );
   for (const { instance } of all)
     if (instance.version === twin?.number) state.services.putInstance({ ...instance, version });
+
   const isProven = twin?.number === service.stableVersion;
   const isAtRest = isProven && twin.number === service.version;
   return {
@@ -157,7 +172,10 @@ export function switchVersion(
   };
 }
 
-/** Returns to an earlier version with its settings, and with no fewer replicas than either has. */
+/**
+ * Returns to an earlier version and its settings. The service gets the larger of its current number
+ * of replicas and that version's number, as far as the version allows.
+ */
 export function restoreVersion(
   context: ApplyContext,
   service: Service,
@@ -169,6 +187,7 @@ export function restoreVersion(
     settings.replicas === null
       ? null
       : Math.min(Math.max(settings.replicas, service.replicas ?? 0), limit);
+
   const current = getVersion(service);
   const twin =
     runsTheSame(current, target) && isSame(current.secrets, target.secrets) ? current : undefined;
@@ -202,6 +221,7 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
     const service = byId.get(id);
     const gate = service && getVersion(service).hold;
     if (service === undefined || gate?.taskId !== null) continue;
+
     const appliedWith = [];
     const reached = new Set(service.dependsOn);
     for (const name of reached) {
@@ -209,11 +229,12 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
       if (other === undefined || other === service) continue;
       if (inFile.has(name) && ['progressing', 'failed'].includes(other.rollout.state)) {
         appliedWith.push({ id: name, version: other.version });
-        // That version waits for its own dependencies.
+        // That version waits for its own dependencies, so there is no need to follow them here.
         if (getVersion(other).hold?.taskId === null) continue;
       }
       for (const next of other.dependsOn ?? []) reached.add(next);
     }
+
     if (isSame(appliedWith, gate.appliedWith ?? [])) continue;
     const versions = withVersion(service, {
       ...getVersion(service),
@@ -242,8 +263,10 @@ export function failRollout(
       instance.version !== service.stableVersion && state !== 'pending' && state !== 'failed',
   );
   const target = findFallback(mayHaveRun ? { ...service, hasUnstableRun: true } : service);
+
   const rollout = { ...service.rollout, failure, progressAt: context.state.nowMs };
-  // Replicas that the update has added go with it, because they may be what does not fit.
+  // The rollback also removes the replicas that the update has added, because the rollout may have
+  // failed for lack of room for them.
   const replicas = target?.settings.replicas || service.replicas;
   putService(context, {
     ...(target === null ? service : restoreVersion(context, { ...service, replicas }, target)),

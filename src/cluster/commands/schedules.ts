@@ -49,6 +49,7 @@ export function checkScheduleUpsert(
   const spec = completeSchedule(schedule);
   const { state, planned = { bytes: 0 } } = context;
   const existing = state.schedules.get(spec.id);
+
   const owner = existing?.task.options.application;
   if (owner && owner !== spec.task.options.application) {
     const reason = `it belongs to application ${owner}: change it in the file of that application`;
@@ -56,6 +57,7 @@ export function checkScheduleUpsert(
   }
   if (dueAt === null && !sameJson(existing?.trigger ?? null, spec.trigger))
     return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
+
   const bytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
   const spaceError = checkSpace(state, bytes, planned.bytes);
   planned.bytes += bytes;
@@ -84,6 +86,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   const { state, index } = context;
   const spec = completeSchedule(schedule);
   const existing = state.schedules.get(spec.id);
+
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     const keepsBacklog = existing.paused ? spec.catchUp === 'all' : catchesUpSerially(spec);
     state.schedules.put({
@@ -95,12 +98,14 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
     recordEvent(state, spec, existing, existing);
     return { code: 'ok', revision: index };
   }
+
   const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   let { lastDueAt } = before;
   // Intervals are due by the cluster time, all other triggers by the date.
   const isInterval = spec.trigger.type === 'every';
   if (lastDueAt !== null && isInterval !== (existing?.trigger.type === 'every'))
     lastDueAt = (isInterval ? toClusterTime : toWallTime)(state.clockSegments, lastDueAt);
+
   state.schedules.put({
     ...before,
     ...spec,
@@ -135,6 +140,7 @@ export function setSchedulePaused(
   const paused = type === 'pauseSchedule';
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
+
   if (existing.paused !== paused) {
     const { rejection, catchUp, trigger, missedUntil } = existing;
     const nowMs = toTriggerTime(trigger, state.clockSegments, state.nowMs);
@@ -163,12 +169,15 @@ export function runSchedule(
   if (existing.revision !== revision || existing.dueAt === null) return changed(id);
   const nowMs = toTriggerTime(existing.trigger, state.clockSegments, state.nowMs);
   if (existing.dueAt > nowMs) return { code: 'stale', reason: `schedule ${id} is not due yet` };
+
   const { paused, overlap, missedUntil = null } = existing;
   const spaceError = paused || runs.length === 0 ? null : checkRunSpace(state, existing);
   if (spaceError !== null) return spaceError;
+
   const wasMissed = runs.length > 1 || nowMs - existing.dueAt > MISSED_AFTER_MS;
   const isSerial =
     wasMissed && catchesUpSerially(existing) && existing.waitingRuns.length < MAX_CATCH_UP_RUNS;
+
   const submitted: FullSpec[] = [];
   const waitingRuns = [...existing.waitingRuns];
   let done = 0;
@@ -192,8 +201,10 @@ export function runSchedule(
     if (isRejected) break;
     done++;
   }
+
   const missed = done === runs.length || isRejected ? missedRuns : 0;
   skip(context, id, paused ? 'paused' : existing.rejection ? 'rejected' : 'missed', missed);
+
   // Runs that did not fit stay due.
   const dueAt = runs[done]?.dueAt ?? nextDueAt;
   const isBehind = dueAt !== null && dueAt <= nowMs;
@@ -207,6 +218,7 @@ export function runSchedule(
     ...(existing.rejection && (done > 0 || !isRejected) && { rejection: null }),
     revision: index,
   });
+
   if (isRejected) retryLater(context, id, nextDueAt);
   return { code: 'scheduleRun', submitted, revision: index };
 }
@@ -224,9 +236,11 @@ function retryLater(
   const nowMs = usesClusterTime(schedule)
     ? (state.nowMs as number)
     : toWallTime(state.clockSegments, state.nowMs);
+
   const count = schedule.rejection?.count ?? 0;
   let retryAt = nowMs + Math.min(MIN_RETRY_MS * 2 ** count, MAX_RETRY_MS);
   if (nextDueAt !== null && nextDueAt > nowMs) retryAt = Math.min(retryAt, nextDueAt);
+
   const isKnown = schedule.recentOutcomes.at(-1) === 'rejected';
   state.schedules.update(id, {
     rejection: { count: count + 1, retryAt },
@@ -245,6 +259,7 @@ export function catchUpSchedule(
   if (existing === undefined) return notFound(id);
   if (getWaitingRun(existing) !== run.dueAt || awaitKeylessRuns(context, existing))
     return changed(id);
+
   const result = submitRun(context, existing, run);
   if ('code' in result) {
     if (result.code === 'stateFull') return result;
@@ -260,6 +275,7 @@ export function catchUpSchedule(
     }
     skip(context, id, getSkipReason(result));
   }
+
   state.schedules.update(id, {
     waitingRuns: existing.waitingRuns.slice(1),
     ...(existing.rejection && { rejection: null }),
@@ -276,7 +292,9 @@ export function triggerSchedule(
   const { state, lookup } = context;
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  // The first trigger with this id may have added other dependencies.
+
+  // Recognize a repeated trigger here. `submit` could see a conflict, because the first trigger may
+  // have given the task other dependencies.
   const known = state.tasks.get(taskId) ?? findFinished(state.finished, taskId, lookup);
   if (known?.options.scheduleId === id)
     return {
@@ -285,11 +303,13 @@ export function triggerSchedule(
       state: known.status.state,
       revision: known.submitted.revision,
     };
+
   const earlier = findKeylessRuns(state, existing).map((task) => task.id);
   const { unique, links } = existing.task.own;
   if (unique !== null && earlier.length > (existing.overlap === 'replace' ? MAX_REPLACED_RUNS : 0))
     return { code: 'uniqueConflict', taskId, key: unique.key, holder: earlier[0] as TaskId };
-  // No key makes it wait for the runs that it replaces, so it depends on their end.
+
+  // The new run shares no key with the runs that it replaces, so it waits for them by dependencies.
   const dependsOn = [
     ...(links?.dependsOn ?? []),
     ...earlier.map((id) => ({ id, on: 'finished' }) as const),
@@ -298,6 +318,7 @@ export function triggerSchedule(
     { ...existing.task, id: taskId },
     { scheduleId: id, links: earlier.length === 0 ? links : { ...links, dependsOn } },
   );
+
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
   awaitKeylessRuns(context, existing);
@@ -306,8 +327,8 @@ export function triggerSchedule(
 }
 
 /**
- * A unique key keeps the runs of a schedule apart. These unfinished runs lack it, because they were
- * submitted under another `overlap` or to another queue. The oldest comes first.
+ * A unique key keeps the runs of a schedule apart. Returns the unfinished runs that lack this key,
+ * because they were submitted under another `overlap` or to another queue. The oldest comes first.
  */
 function findKeylessRuns({ schedules }: ClusterState, schedule: Schedule): Task[] {
   const keyOf = (spec: TaskSpec) => spec.own.unique && scopedKey(spec, spec.own.unique.key);
@@ -315,14 +336,19 @@ function findKeylessRuns({ schedules }: ClusterState, schedule: Schedule): Task[
   return schedules.findOverlapping(schedule).filter((task) => keyOf(task) !== key);
 }
 
-/** Cancels such runs if the schedule replaces its runs. Returns whether any is still unfinished. */
+/**
+ * Returns whether any run without the schedule's key is still unfinished. With `overlap: replace`,
+ * those runs are cancelled first.
+ */
 function awaitKeylessRuns(context: ApplyContext, schedule: Schedule): boolean {
   const { tasks, schedules } = context.state;
   const all = findKeylessRuns(context.state, schedule);
   if (all.length === 0) return false;
+
   const runs = all.slice(0, MAX_REPLACED_RUNS);
   if (schedule.overlap === 'replace')
     for (const { id } of runs) cancel(context, id, `replaced by a run of schedule ${schedule.id}`);
+
   const activeTaskId = runs.find(({ id }) => tasks.has(id))?.id ?? null;
   schedules.update(schedule.id, { activeTaskId });
   return activeTaskId !== null || all.length > runs.length;
@@ -337,6 +363,7 @@ function submitRun(
   const dueAt =
     trigger.type === 'every' ? run.dueAt : toClusterTime(context.state.clockSegments, run.dueAt);
   const startDeadline = startWithin ? dueAt + startWithin : 0;
+
   for (let count = 1; ; count++) {
     // If another task already has this id, the next free one is used.
     const runId = count === 1 ? run.taskId : taskId(`${run.taskId}.${count}`);
@@ -346,6 +373,7 @@ function submitRun(
       recordSubmit(context, id, runId, run.dueAt);
       return spec;
     }
+
     const isIdTaken =
       outcome.code === 'taskConflict' || (outcome.code === 'existing' && outcome.taskId === runId);
     if (!isIdTaken) return outcome;
@@ -375,12 +403,14 @@ function skip(
   count = 1,
 ): void {
   if (count === 0) return;
+
   const schedule = state.schedules.get(id) as Schedule;
   const counter = reason === 'missed' ? 'missedRuns' : 'skipped';
   state.schedules.update(id, {
     [counter]: schedule[counter] + count,
     recentOutcomes: appendOutcome(schedule, reason),
   });
+
   for (let recorded = 0; recorded < Math.min(count, MAX_CATCH_UP_RUNS); recorded++)
     state.recorder.record('schedule', id, reason, 'skipped', getEventQueues(schedule.task));
   events.push({ type: 'runsSkipped', reason, count });
@@ -405,8 +435,11 @@ const changed = (id: ScheduleId): Outcome => ({
 });
 
 /**
- * Programs save their schedules at each start, so that alone must not end at-most-once for one from
- * before cluster version 2. With the default `maxLostAttempts`, the option may have just been added.
+ * Whether two specs set the same options explicitly. A schedule from before cluster version 2 has
+ * not recorded that `maxLostAttempts` was explicit. Programs save their schedules at each start,
+ * and that alone must not end such a schedule's at-most-once behaviour, so this difference is
+ * ignored. It does count if the stored value is the default, because the user may just have added
+ * the option.
  */
 const sameExplicitOptions = ({ options: stored }: FullSpec, { options }: FullSpec): boolean =>
   options.explicitMask === stored.explicitMask ||

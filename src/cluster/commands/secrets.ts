@@ -11,7 +11,9 @@ import { secretBytes } from '../state/secrets.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { putService } from './rollouts.js';
 
-/* Secrets have limits of their own, so that a rotation works beside a backlog that fills the state. */
+/*
+ * Secrets have limits of their own, so that a rotation works beside a backlog that fills the state.
+ */
 const MAX_APPLICATION_MIB = 1;
 const MAX_CLUSTER_MIB = 16;
 const MAX_NAMED_USERS = 10;
@@ -36,6 +38,7 @@ export function setSecrets(
     withValue(state, toSecretId(application, name), value),
   );
   const changed = given.filter((each) => each !== secrets.byId.get(each.id)).map(trim);
+
   const growthBytes = sumBytes(changed) - sumBytes(changed.map(({ id }) => secrets.byId.get(id)));
   for (const [whose, usedBytes, maxMiB] of [
     [`application ${application}`, sumBytes(secrets.listOf(application)), MAX_APPLICATION_MIB],
@@ -46,6 +49,7 @@ export function setSecrets(
         (changed[0] as Secret).id,
         `the secrets of ${whose} would take over ${maxMiB} MiB: remove some`,
       );
+
   for (const service of listServicesOf(state, application))
     replaceLostPins(context, service, given);
   for (const secret of changed) putSecret(context, secret, 'set');
@@ -55,11 +59,15 @@ export function setSecrets(
 const sumBytes = (secrets: readonly (Secret | undefined)[]): number =>
   secrets.reduce((sum, secret) => sum + secretBytes(secret), 0);
 
-/** A value that is still stored keeps its number, so that the services which have it stay as they are. */
+/**
+ * Makes `value` the secret's current value. A value that is still stored keeps its version number,
+ * so that the services which already use it need no rollout.
+ */
 function withValue(state: ClusterState, id: string, value: string): Secret {
   const secret = state.secrets.byId.get(id) ?? { id, ...NEW_SECRET };
   const known = secret.values.find((each) => each.value === value);
   if (known !== undefined) return withCurrent(state, secret, known.version);
+
   const version = secret.lastVersion + 1;
   const values = [...secret.values, { version, value }];
   return withCurrent(state, { ...secret, values, lastVersion: version }, version);
@@ -80,7 +88,10 @@ function withCurrent({ nowMs }: ClusterState, secret: Secret, version: number): 
   return { ...secret, version, previousVersion, updatedAt: nowMs };
 }
 
-/** A version that waits for a lost value takes the given one. Call it before that is stored. */
+/**
+ * If a version of the service has pinned a secret's value that was lost, pins the given value
+ * instead. Call this before the given secrets are stored.
+ */
 function replaceLostPins(context: ApplyContext, service: Service, given: readonly Secret[]): void {
   const pinning = listPinningVersions(context.state, service);
   const versions = service.versions.map((each) => {
@@ -89,6 +100,7 @@ function replaceLostPins(context: ApplyContext, service: Service, given: readonl
     if (pins.length === 0) return each;
     return { ...each, secrets: { ...each.secrets, ...Object.fromEntries(pins) } };
   });
+
   if (versions.some((each, index) => each !== service.versions[index]))
     putService(context, { ...service, versions }, false);
 }
@@ -110,8 +122,8 @@ function createTrimmer(state: ClusterState, application: string): (secret: Secre
 }
 
 /**
- * Called when a rollout has ended, for the secrets of that service. A removal drops nothing: the
- * volumes stay, and their data may need the value that has served.
+ * Drops the unused values of a service's secrets when its rollout has ended. Removing a service
+ * drops nothing, because its volumes stay, and their data may need the value that was last in use.
  */
 export function dropUnusedValues(state: ClusterState, { application = '', versions }: Service) {
   if (versions.every(({ secrets }) => secrets === undefined)) return;
@@ -128,16 +140,21 @@ function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'rever
   const wasAvailable = state.secrets.available.has(secret.id);
   state.secrets.put(secret);
   recordEvent(state, secret, change);
+
   if (wasAvailable) return;
   state.queues.observer?.applicationMoved();
   context.placeable = true;
 }
 
-/** The event holds the version in place of a former state. Its queue is the scope that may see it. */
+/**
+ * The event holds the version in place of a former state. Its queue is the scope that may see it.
+ */
 const recordEvent = ({ recorder }: ClusterState, { id, version }: Secret, change: string | null) =>
   recorder.record('secret', id, String(version), change, `${toSecretOwner(id)}.*`);
 
-/** Makes a stored version the current one again. The one that it replaces becomes the previous. */
+/**
+ * Makes a stored version current again. The version that it replaces becomes the previous version.
+ */
 export function revertSecret(
   context: ApplyContext,
   { id, version }: CommandOf<'revertSecret'>,
@@ -150,6 +167,7 @@ export function revertSecret(
       id,
       `it has no value of version ${version}: quorate secrets lists those it has`,
     );
+
   const trim = createTrimmer(state, toSecretOwner(id));
   if (version !== secret.version)
     putSecret(context, trim(withCurrent(state, secret, version)), 'reverted');
@@ -162,12 +180,14 @@ export function removeSecret(
 ): Outcome {
   const secret = state.secrets.byId.get(id);
   if (secret === undefined) return { code: 'secretNotFound', id };
+
   const users = [...(findSecretUsers(state).get(id) ?? [])].sort().slice(0, MAX_NAMED_USERS);
   if (users.length > 0)
     return conflict(
       id,
       `it is used by ${users.join(', ')}: take it out of the file, apply that with --prune, and wait until that work has ended`,
     );
+
   state.secrets.remove(id);
   recordEvent(state, secret, null);
   return { code: 'ok', revision: index };
@@ -184,11 +204,13 @@ export function storeLogins({ state }: ApplyContext, command: CommandOf<'applyMa
         ...before,
         logins: before.logins.filter((each) => each.registry !== registry),
       });
+
     const secret = login && secrets.byId.get(login.secret);
     if (login && secret) {
       const logins = [...secret.logins, { registry, username: login.username }];
       secrets.put({ ...secret, logins: logins.sort((a, b) => (a.registry < b.registry ? -1 : 1)) });
     }
+
     const subject = { kind: 'registry', id: registry };
     recorder.beginCommand({ type: 'note', action: 'setRegistry', ...subject, actor });
     recorder.record(subject.kind, subject.id, null, null, `${application}.*`);

@@ -129,16 +129,20 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
   const { state, planned = { bytes: 0, services: 0 } } = context;
   const { id, queue, replicas } = settings;
   const existing = state.services.byId.get(id);
+
   if (existing === undefined && state.services.byId.size + planned.services >= MAX_SERVICES)
     return conflict(id, `the cluster has ${MAX_SERVICES} services, which is the limit: remove one`);
   if (existing !== undefined && existing.queue !== queue)
     return conflict(id, `its queue ${existing.queue} cannot change: remove the service first`);
+
   const isChanged = existing !== undefined && !isUpToDate(state, getVersion(existing), template);
   const tooMany = isChanged ? checkVersionCount(context, id) : null;
   if (tooMany !== null) return tooMany;
+
   const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
   const instanceBytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
   const recordBytes = getRecordGrowth(existing, command);
+
   // Users must be able to update a service even if a backlog of tasks has filled the state, so some
   // space is reserved for services.
   const reserveBytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * getStateLimit(state.settings));
@@ -148,6 +152,7 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
       mayOverdraw(state, planned.bytes + recordBytes, RESERVED_SHARE));
   const bytes = Math.max(0, instanceBytes) + (isReserved ? 0 : recordBytes);
   const error = checkSpace(state, bytes, planned.bytes);
+
   if (existing === undefined) planned.services++;
   planned.bytes += Math.max(0, instanceBytes) + recordBytes;
   return error;
@@ -197,11 +202,13 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const settings = pickSettings(command.settings);
   const { id } = settings;
   const existing = state.services.byId.get(id);
+
   const isCurrent = existing !== undefined && isUpToDate(state, getVersion(existing), template);
   // The user now asks for the version that the rollback restored, so the rollout counts as
   // complete.
   const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
   const isRetry = isCurrent && existing.rollout.state === 'failed';
+
   let service: Service = {
     ...(existing ?? createService(context, settings)),
     ...(acceptsRollback && { rollout: { ...beginRollout(context, id), state: 'complete' } }),
@@ -213,6 +220,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   };
   if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
     service = retryGate(context, service);
+
   // If the current or the stable version already has this template, its instances keep running.
   const alike = [service.version, service.stableVersion]
     .flatMap((number) => service.versions.find((each) => each.number === number) ?? [])
@@ -235,6 +243,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
     };
     service = addVersion(context, service, contents, twin);
   } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
+
   const isScale = isCurrent && settings.replicas !== existing.replicas;
   putService(context, withSettings(context, withManagersUse(service, command), settings, isScale));
   return { code: 'ok', revision: index };
@@ -272,6 +281,7 @@ function createGate(
         phase !== 'failed' &&
         stopsFirst({ settings, template }, getVersion(existing, instance.version)),
     );
+
   if (!mustWait && !template.beforeRollout && !isMigrating && !needsPreflight) return undefined;
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
   const { hold: gate } = getVersion(existing);
@@ -306,10 +316,12 @@ function withSettings(
     const isScaled = isScale && replicas !== null && each.settings.replicas !== null;
     return isScaled ? { ...each, settings: { ...each.settings, replicas } } : each;
   });
+
   // When a single-writer service is scaled down, it keeps the nodes whose instances are healthy.
   const isShrinking = (replicas ?? 0) < (service.replicas ?? 0);
   const healthy = observeAll(state, id).filter((each) => isShrinking && each.state === 'healthy');
   const serving = new Set(healthy.map(({ nodeId }) => nodeId));
+
   return {
     ...service,
     ...settings,
@@ -353,6 +365,7 @@ function addVersion(
   const { services, nowMs } = context.state;
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
   const { stableVersion, servedVersions } = service;
+
   const stable = stableVersion !== null && getVersion(service, stableVersion);
   const isRotation =
     stable &&
@@ -364,12 +377,14 @@ function addVersion(
     createdAt: nowMs,
     ...(isRotation && { rotationOf: stable.number }),
   };
+
   const needed = new Set([stableVersion, servedVersions.at(-1), contents.hold?.previous]);
   needed.add(findRollbackTarget(service, added)?.number);
   if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
   for (const { version } of service.preflights ?? []) needed.add(version);
   const isKept = (each: number): boolean => each > number - MAX_VERSIONS || needed.has(each);
+
   return {
     ...switchVersion(context, service, added, twin),
     versions: [...service.versions.filter((each) => isKept(each.number)), added],
@@ -387,10 +402,12 @@ export function changeService(
   const ok: Outcome = { code: 'ok', revision: index };
   const existing = state.services.byId.get(id);
   if (existing === undefined) return { code: 'serviceNotFound', id };
+
   if (command.type === 'removeService') {
     if (!existing.isRemoving) putService(context, { ...existing, isRemoving: true });
     return ok;
   }
+
   if (existing.isRemoving) return conflict(id, 'it is being removed: apply it again to keep it');
   const current = getVersion(existing);
   const { template, tokenId } = current;
@@ -402,6 +419,7 @@ export function changeService(
       return conflict(id, 'it is exclusive, and can have at most one replica');
     if (replicas > getMaxReplicas(template))
       return conflict(id, 'its volume has one writer, so it can have at most one replica');
+
     if (existing.versions.every(({ settings }) => (settings.replicas ?? replicas) === replicas))
       return { code: 'ok', revision: existing.revision };
     const settings = { ...pickSettings(existing), replicas };
@@ -409,11 +427,13 @@ export function changeService(
     if (error === null) putService(context, withSettings(context, existing, settings, true));
     return error ?? ok;
   }
+
   if (existing.requestIds.includes(command.requestId)) return ok;
   const tooMany = checkVersionCount(context, id);
   if (tooMany !== null) return tooMany;
   const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
   const service = { ...existing, requestIds };
+
   if (command.type === 'restartService') {
     if (current.hold) return neverStarted(id, current);
     if (command.migrate && template.beforeRollout === undefined)
@@ -426,6 +446,7 @@ export function changeService(
     putService(context, addVersion(context, service, { ...current, ...renewed, ...gate }));
     return ok;
   }
+
   const target = service.versions.find(({ number }) => number === command.version);
   if (target === undefined)
     return conflict(
@@ -434,6 +455,7 @@ export function changeService(
     );
   if (target.hold) return neverStarted(id, target);
   if (target === current) return ok;
+
   const deleted = volumesOf(target.template.task).find(
     ({ name }) => !state.volumes.byName.has(name),
   );
@@ -444,6 +466,7 @@ export function changeService(
     );
   const unset = checkSecrets(state, listSecretIds(target.template.task));
   if (unset !== null) return unset;
+
   putService(context, rollBack(context, service, target));
   return ok;
 }
@@ -456,6 +479,7 @@ function rollBack(context: ApplyContext, service: Service, target: ServiceVersio
   const pins = pinSecrets(context.state, target.template, getServingPins(service));
   const restored = restoreVersion(context, service, target);
   if (isSame(pins.secrets, target.secrets)) return restored;
+
   const current = getVersion(service);
   const isTwin = runsTheSame(current, target) && isSame(current.secrets, pins.secrets);
   return addVersion(
@@ -483,12 +507,14 @@ export function reconcileService(
   );
   if (assigned !== undefined)
     return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
+
   if (change.applicationNodeId !== undefined) {
     const member = services.byId.get(id) as Service;
     const nodeId = findApplicationMove(state, member, (each) => each === change.applicationNodeId);
     if (nodeId !== null) setApplicationNode(context, member.application as string, nodeId);
     return { code: 'ok', revision: index };
   }
+
   // A node on which the service was already broken cannot fail the rollout. If the old instance on
   // such a node has recovered, failures on that node count again.
   const before = services.byId.get(id) as Service;
@@ -496,6 +522,7 @@ export function reconcileService(
   for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
     if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
       brokenNodeIds.delete(each.nodeId as NodeId);
+
   // The scheduler may just have assigned an instance to a node. Record that place before any
   // instance is stopped, so that the place is not forgotten.
   if (change.newPlaces || change.stop.length > 0) putWithPlaces(context, before, change.newPlaces);
@@ -506,10 +533,12 @@ export function reconcileService(
     if (instance !== undefined) services.removeInstance(instance);
   }
   for (const placement of change.start) startInstance(context, asRunning(service), placement);
+
   for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
     const task = findFinished(state.finished, instanceId, context.lookup);
     if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
   }
+
   const { version, servedVersions } = service;
   const changed = {
     ...service,
@@ -519,6 +548,7 @@ export function reconcileService(
       ? [...servedVersions.filter((each) => each !== version), version]
       : servedVersions,
   };
+
   if (change.failure !== null) {
     const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
     failRollout(context, changed, { ...failure, reason: change.failure });
@@ -532,6 +562,7 @@ export function reconcileService(
     state.recorder.record('service', id, service.rollout.state, null, service.queue);
   }
   if (change.isDone && !service.isRemoving) dropUnusedValues(state, service);
+
   if (change.hasHoldAction && services.byId.has(id)) {
     takeGateAction(context, services.byId.get(id) as Service);
     const createId = () => findFreeId(context, `${id}:preflight`);
@@ -553,6 +584,7 @@ function takeGateAction(context: ApplyContext, service: Service): void {
       (each) => state.nodes.get(each)?.state === 'ready',
     );
     addTask(context, toBeforeRolloutSpec(service, id, dataNodeId), null);
+
     const rollout = { ...service.rollout, progressAt: state.nowMs };
     const changed = { ...withAwaitedTask(service, id), rollout, beforeRolloutTaskId: id };
     putService(context, changed, false);
@@ -565,10 +597,12 @@ function stopInstances(
   { stop, minHealthy }: ServiceChange,
 ): void {
   if (stop.length === 0) return;
+
   const { state } = context;
   const awaitedMember = findAwaitedMember(state, id, state.nowMs);
   const nextNodeIds: NodeId[] = [];
   let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;
+
   for (const { id: instanceId, reason, isFailure, isHealthy, needsGroup, nextNodeId } of stop) {
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
@@ -576,6 +610,7 @@ function stopInstances(
     // If the instance's node was lost after the plan was made, the instance may still be serving.
     // Leave the decision to the next plan.
     if (current === 'failed' || (current === 'unknown' && isHealthy)) continue;
+
     if (current === 'healthy') {
       // Keep the instance if others have failed since the plan was made, or if this instance has
       // become healthy since then.
@@ -587,11 +622,13 @@ function stopInstances(
       }
       healthy--;
     }
+
     if (isFailure) state.services.putInstance({ ...instance, failure: reason });
     if (current === 'unknown')
       abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);
     else cancel(context, instanceId, reason);
   }
+
   if (nextNodeIds.length > 0)
     putWithPlaces(context, state.services.byId.get(id) as Service, nextNodeIds);
 }
@@ -608,6 +645,7 @@ export function findFreeId({ state, lookup }: ApplyContext, prefix: string): Tas
     state.services.instances.has(id) ||
     state.graph.findReservation(id) !== null ||
     findSlot(state.finished, id, lookup) !== null;
+
   const name = `${prefix}:${state.queuedSeq + 1}`;
   let id = name as TaskId;
   for (let suffix = 2; isTaken(id); suffix++) id = `${name}-${suffix}` as TaskId;
@@ -623,9 +661,11 @@ function startInstance(
   const id = findFreeId(context, service.id);
   const version = getVersion(service, placement.version);
   const spec = toInstanceSpec(service, version, placement, id);
+
   // If two services have planned to use the same port, the command that is first in the log wins.
   if (placement.nodeId !== null && state.services.findPortHolder(placement.nodeId, spec)) return;
   if (!hasRoomForInstance(state, spec)) return;
+
   addTask(context, spec, null);
   state.services.putInstance({
     id,

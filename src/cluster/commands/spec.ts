@@ -52,6 +52,7 @@ export function specFromRequest(
 ): FullSpec {
   const run = runFromRequest(request.run, parseTime);
   const input = request.run.type === 'handler' ? toStoredInput(request.run) : NO_INPUT;
+
   const given: Partial<Mutable<StoredOptions>> = { submittedBy, tokenId, explicitMask: 0 };
   storeOptions(given, REQUEST_ROWS, request, parseTime);
   if (given.queue === defaultQueue(run)) given.queue = '';
@@ -67,6 +68,7 @@ function runFromRequest(run: SpecRequest['run'], parseTime: TimeParser): StoredR
     const options = storeOptions({}, CONTAINER_ROWS, run, parseTime);
     return { type: 'container', image: run.image, ...nonDefaultFields(CONTAINER_OPTIONS, options) };
   }
+
   const options = storeOptions(
     { env: PROGRAM_ROWS.env.default, cwd: null },
     PROGRAM_ROWS,
@@ -97,7 +99,10 @@ export function sameInput(
   return a.storedBytes === b.storedBytes && a.checksum === b.checksum && sameJson(read(a), read(b));
 }
 
-/** Whether two submits are the same task, apart from their inputs. The sender and its context do not matter. */
+/**
+ * Whether two submits are the same task, apart from their inputs. The sender and its context do not
+ * matter.
+ */
 export function sameSpec(a: FullSpec, requested: FullSpec): boolean {
   const { submittedBy, tokenId } = a.options;
   const b = withOptions(requested, { submittedBy, tokenId, headers: a.own.headers });

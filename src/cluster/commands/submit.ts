@@ -35,6 +35,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
   const unfinished = state.tasks.get(spec.id);
   const slot = unfinished === undefined ? findSlot(state.finished, spec.id, context.lookup) : null;
   const existing = unfinished === undefined ? slot?.getTask() : readTexts(state, unfinished);
+
   if (existing !== undefined) {
     const isDeleted = slot?.isDeleted === true;
     const submitted = withOptions(existing, existing.status.original ?? {});
@@ -44,6 +45,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
       taskId: spec.id,
       ...(isDeleted && { isDeleted }),
     } as const;
+
     if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
       return conflict;
     if (!sameInput(context, submitted.input, repeated.input))
@@ -55,9 +57,11 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
       revision: existing.submitted.revision,
     };
   }
+
   if (state.graph.findReservation(spec.id) !== null)
     return { code: 'taskConflict', taskId: spec.id };
   if (spec.own.links !== null) return submitLinked(context, spec);
+
   const missed = checkDeadlines(context, spec);
   if (missed !== null) return missed;
   const bytes = specBytes(spec) + state.optionPool.getAddedBytes(spec.options);
@@ -65,6 +69,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
     checkQueueShare(state, spec, bytes) ??
     checkTaskSpace(state, bytes, payloadBytes(spec), droppableBytes(spec)) ??
     checkQueueSpace(state.queues, queueOf(spec));
+
   const rival = findRival(context, spec);
   // A pending task that is replaced makes room in its queue.
   const makesRoom =
@@ -73,6 +78,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
     spaceError?.code === 'queueFull';
   const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
   if (refusal !== null) return refusal;
+
   addInPlaceOf(context, spec, rival);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
@@ -83,14 +89,16 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
   const rival = findRival(context, requested);
   const refusal = rival && checkRival(requested, rival);
   if (refusal !== null) return refusal;
+
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));
   if ('code' in specs) return specs;
+
   const owner = requested.own.links?.owner && state.tasks.get(requested.own.links.owner);
   const inherited = owner ? { status: { begunPlace: owner.status.begunPlace } } : null;
   for (const spec of specs) {
     const workflow = workflowOf(spec);
     if (workflow !== undefined) state.graph.openWorkflow(spec.id, workflow, null);
-    // Members look at their keys later.
+    // Only the requested task takes its unique key now. A member does so when it becomes ready.
     if (spec.id === requested.id) addInPlaceOf(context, spec, rival);
     else addTask(context, spec, inherited);
     if (workflow !== undefined) expandIfOrdered(context, spec.id);
@@ -98,7 +106,10 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
   return { code: 'submitted', taskId: requested.id, state: 'pending', revision: index };
 }
 
-/** Ignores dates after a clock correction: the same date may then be another cluster time. */
+/**
+ * Compares two specs without their dates, if the clock has been corrected. After a correction, a
+ * repeated submit may convert the same date to another cluster time.
+ */
 function sameIgnoringDates(context: ApplyContext, existing: FullSpec, spec: FullSpec): boolean {
   const alike = TIME_OPTION_NAMES.every(
     (name) => (existing.own[name] === 0) === (spec.own[name] === 0),

@@ -69,7 +69,10 @@ import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volum
 /** All that the managers need to know about one type of command. */
 export interface CommandRule<C extends Command = Command> {
   apply(context: ApplyContext, command: C): Outcome;
-  /** Named by errors, and by the event of a caller's command that has changed nothing else. */
+  /**
+   * What the command is about. Errors name this subject, and so does the event that is recorded if
+   * a caller's command has changed nothing else.
+   */
   subject(command: C): Subject;
   /**
    * Checks a command with a `scope` or `handlersOnly` (permissions.ts). Default: the command
@@ -78,9 +81,9 @@ export interface CommandRule<C extends Command = Command> {
   permit?(reader: Reader, command: C, subject: Subject): Rejection | null;
   /** The actor of its events, if the command names none. Default: null, for the managers. */
   actor?(command: C): string;
-  /** It needs more disk space, so it is rejected while most disks are nearly full. */
+  /** The command needs more disk space, so it is rejected while most disks are nearly full. */
   readonly grows?: true;
-  /** No event has its type as the action. */
+  /** The command's type never appears as the action of an event. */
   readonly silent?: true;
 }
 
@@ -134,7 +137,8 @@ const COMMANDS: {
     subject: task,
     permit: checkTask,
   },
-  // The API has selected the slots within the caller's scope, and a slot never passes to another task.
+  // The API has selected the slots within the caller's scope, and a slot never passes to another
+  // task.
   purge: { apply: purgeTasks, subject: cluster, permit: () => null },
   assign: { apply: (context, { pairs }) => assign(context, pairs), subject: cluster },
   preempt: { apply: preempt, subject: task },
@@ -196,7 +200,7 @@ const COMMANDS: {
   catchUpSchedule: { apply: catchUpSchedule, subject: schedule },
   runSchedule: { apply: runSchedule, subject: schedule },
 
-  // Its events have the types of its parts as their actions.
+  // This command is silent, because each of its events has the type of a part as its action.
   applyManifest: {
     apply: (context, command) => applyManifest(context, command, checkPermission),
     subject: ({ application }) => ({ kind: 'application', id: application }),
@@ -293,8 +297,9 @@ export const EVENT_ACTIONS: readonly string[] = [
 ];
 
 /**
- * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The API
- * cannot decide this, because an earlier command in the log may still create or replace the target.
+ * Rejects a command whose target is beyond its `scope` or `handlersOnly`, else returns null. The
+ * API cannot decide this, because an earlier command in the log may still create or replace the
+ * target.
  */
 export function checkPermission(reader: Reader, command: Command): Rejection | null {
   if (command.scope === undefined && command.handlersOnly === undefined) return null;
@@ -320,8 +325,9 @@ function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Out
 }
 
 /**
- * Skips the epochs and sessions that the saved timeline may have used since. Later timelines are
- * skipped by manager/bootstrap/counters.ts.
+ * A new timeline skips this many epochs and sessions, because the old timeline may have used them
+ * after its state was saved. The counters of later timelines are skipped by
+ * manager/bootstrap/counters.ts.
  */
 export const TIMELINE_GAP = 2 ** 40;
 
@@ -335,6 +341,7 @@ function beginTimeline(
     state.access.copyOf = restoredFrom;
     state.dirty.access = true;
   }
+
   distrustVolumes(context);
   state.epoch = epoch(state.epoch + TIMELINE_GAP);
   state.session = session(state.session + TIMELINE_GAP);

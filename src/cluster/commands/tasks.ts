@@ -89,10 +89,12 @@ export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedO
     carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
   );
   const task = createEntry(state, withCorrection(state, created));
+
   const before = carried?.previousState ?? null;
   if (isJob(task.options)) state.counts.pending++;
   state.tasks.add(task);
   state.recorder.recordTask(task, before);
+
   state.uniqueKeys.recordClaim(task, state.queuedSeq);
   if (task.own.links !== null) state.graph.add(task, (id) => findEnded(context, id));
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
@@ -177,6 +179,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
       ? { code: 'taskNotFound', taskId: id }
       : { code: 'taskFinished', taskId: id, state: finished.status.state };
   }
+
   if (force) cancelChildren(context, task, 'was cancelled by force', true);
   if (task.status.closing !== null) finishClosing(context, task);
   else if (task.options.kind === 'workflow')
@@ -205,6 +208,7 @@ export function cancel(context: ApplyContext, id: TaskId, reason: string, force 
     const attempts = withReason(task, reason === '' ? 'cancellation was requested' : reason);
     requestStop(context, task, { cancelRequested: true, attempts });
   }
+
   return { code: 'ok', revision: index };
 }
 
@@ -244,11 +248,13 @@ export function beginUndo(
 ): void {
   const { queues, recorder } = context.state;
   const isPending = task.status.state === 'pending';
+
   if (isPending) dequeue(queues, task);
   markInProgress(context, task);
   changeTask(context, task, { ...cause, backoffUntil: 0 });
   if (isPending) requeue(context, task);
   recorder.recordTask(task);
+
   const what = cause.cancelRequested ? 'was cancelled' : 'has missed its deadline';
   for (const id of cancelHistory(context, task))
     cancel(context, id, `its parent ${task.id} ${what}`);
@@ -269,12 +275,15 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Sto
   const { graph, uniqueKeys } = state;
   const entry = graph.workflows.get(task.id) as WorkflowEntry;
   const { stop } = entry.record;
+
   // Some members, such as cleanup tasks, normally survive a stop. If the workflow is not allowed to
   // start yet, they would keep waiting for it to start, so stop all members.
   const level = entry.isOpen ? wanted.level : Math.max(wanted.level, STOP_LEVELS.all);
   if (stop !== null && stop.level >= level) return;
+
   const first = stop === null || stop.level === STOP_LEVELS.failFast ? wanted : stop;
   graph.update(entry, { stop: { ...first, level }, retry: null });
+
   // Leave the wait for the unique key now: only one task can wait for a key, and another may be
   // submitted before this workflow has finished.
   if (uniqueKeys.getBlocker(task) !== null) setKeyClaim(context, task, false);
@@ -333,6 +342,7 @@ export function timeoutAttempt(context: ApplyContext, id: TaskId, expectedEpoch:
     return { code: 'stale', reason: `task ${id} has left its node` };
   if (task.options.timeout === 0 && getStopCause(task) === null)
     return { code: 'stale', reason: `task ${id} has no timeout` };
+
   markStuck(context, task, null);
   return { code: 'ok', revision: index };
 }
@@ -371,6 +381,7 @@ export function abandonAttempt(
     endAttempt(context, task, outcome, reason, null, nonRetryable, delayMs);
     return;
   }
+
   const { revocation } = task.status;
   if (revocation === null) {
     leaveNode(context, task);
@@ -410,6 +421,7 @@ export function endAttempt(
   const result = reported ?? task.status.result;
   const open = lastAttempt(task);
   const { undoReason, cancelRequested, deadlineMissed, prefetchCancel } = task.status;
+
   // If the handler was undoing its work although nobody cancelled the task, the cause was a missed
   // deadline.
   const endsLate =
@@ -426,6 +438,7 @@ export function endAttempt(
     reason: open.reason ?? (endsLate || outcome === 'cancelled' ? undoReason : null) ?? cause,
     errors: open.reason === null && reported !== null ? reported.errors : open.errors,
   };
+
   // If the worker has survived the attempt, the task leaves quarantine.
   const hasSurvived = outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected';
   changeTask(context, task, {
@@ -437,6 +450,7 @@ export function endAttempt(
     result: null,
     quarantinedUntil: hasSurvived ? 0 : task.status.quarantinedUntil,
   });
+
   if (
     isJob(task.options) &&
     (outcome === 'failed' || outcome === 'timedOut' || outcome === 'rejected' || outcome === 'lost')
@@ -452,6 +466,8 @@ export function endAttempt(
     });
   if (!isExcused) countAttempt(context, task, attempt);
   if (task.status.inProgress) keepLog(state, task, attempt, result);
+
+  // Decide whether the task finishes or runs again. The first case that applies wins.
   const why = attempt.reason ?? outcome;
   if (attempt.outcome === 'succeeded') finishTask(context, task, 'succeeded', result, why);
   else if (getStopCause(task) === 'cancelled' || outcome === 'skipped')
@@ -491,6 +507,7 @@ function keepLog(
   const { output, outputOffset, outputSegments, outputBase64 } = result ?? NO_RESULT;
   if (outcome === 'succeeded' || result?.output === '' || !mayOverdraw(state, 0, LOG_OVERDRAFT))
     return;
+
   const hasText = result !== null && checkSpace(state, output.length) === null;
   const times = result?.outputTimes && { outputTimes: result.outputTimes };
   const tail = hasText ? { output, outputOffset, outputSegments, outputBase64, ...times } : null;
@@ -550,6 +567,7 @@ function retry(context: ApplyContext, task: TaskEntry, waitMs: number): void {
   const { state } = context;
   if (checkSpace(state, 1) !== null) shortenAttempts(context, task);
   releaseUsage(context, task);
+
   changeTask(context, task, {
     state: 'pending',
     nodeId: null,
@@ -586,6 +604,7 @@ export function finishTask(
     finalState === 'succeeded' || (stored !== null && stored.error !== null)
       ? stored
       : { ...(stored ?? NO_RESULT), error: reason };
+
   const { nodeId } = task.status.closing ?? task.status;
   const { run } = task.schedulingClass;
   const ranMs =
@@ -599,12 +618,14 @@ export function finishTask(
     task.status.state,
     finalState,
   );
+
   if (task.status.state === 'pending') dequeue(state.queues, task);
   else releaseUsage(context, task);
   if (hasHistory(task)) {
     parkWaits(context, task);
     cancelChildren(context, task, 'has ended');
   }
+
   if (waitsForChildren(state, task)) {
     const suspension = { until: FOREVER };
     changeTask(context, task, {
@@ -619,6 +640,7 @@ export function finishTask(
     requeue(context, task);
     return;
   }
+
   changeTask(context, task, {
     state: finalState,
     backoffUntil: 0,
@@ -638,15 +660,18 @@ export function finishTask(
   if (finalState === 'failed') haltGroup(state, task);
   const finished = readTexts(state, task);
   removeEntry(context, task);
+
   state.schedules.onFinished(task);
   if (task.options.kind === 'instance') onInstanceFinished(context, task);
   else if (task.options.kind === 'backup') onBackupTaskFinished(context, task);
   else if (isPreflight(task.options)) onPreflightFinished(context, task);
   else if (isBeforeRollout(task.options)) onBeforeRolloutFinished(context, task);
+
   const next = state.uniqueKeys.release(task, state.nowMs);
   const { links } = task.own;
   state.graph.onFinished(task);
   if (links !== null) state.queues.releasedAt.delete(task.id);
+
   const keepUntil = Math.max(
     state.uniqueKeys.getExpiry(task),
     getMembersExpiry(context, task, finalState),
@@ -654,6 +679,7 @@ export function finishTask(
   addFinished(state.finished, finished, keepUntil);
   if (next !== null && enqueueUnlessBlocked(state, state.tasks.get(next) as TaskEntry))
     context.placeable = true;
+
   context.events.push({
     type: 'finished',
     kind: task.options.kind,
@@ -664,6 +690,7 @@ export function finishTask(
     group: task.own.group,
     ranMs,
   });
+
   const owner = links?.owner && state.tasks.get(links.owner);
   if (!owner) return;
   endChildren(context, task.id, task);
@@ -710,6 +737,7 @@ function leaveNode(context: ApplyContext, task: TaskEntry): void {
     task.id,
     task.status.nodeId,
   );
+
   addUsage(node, task.schedulingClass, -1);
   if (task.options.preemptible) deleteFrom(context.state.preemptible, task.options.priority, task);
   if (task.options.kind === 'instance') updateKeptRoom(context.state, node.id);

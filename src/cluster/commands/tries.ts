@@ -1,7 +1,8 @@
-/*
- * What counts towards a queue's rate of failed attempts. A failed try of a step counts like a failed
- * attempt, and a retry of a step that succeeds like a successful attempt. A step that succeeds at
- * once does not count: five such steps would otherwise hide that the sixth fails in every task.
+/**
+ * Decides what counts towards a queue's rate of failed attempts. A failed try of a step counts as a
+ * failed attempt, and a successful retry of a step counts as a successful attempt. A step that
+ * succeeds at once does not count. Otherwise five such steps would hide that the sixth step fails
+ * in every task.
  */
 import { isFailure, type TryOutcome } from '../../model/attempts.js';
 import type { HistoryEntry } from '../../model/history.js';
@@ -49,8 +50,8 @@ export function countStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
 const MAX_SEARCHED_ENTRIES = 16;
 
 /**
- * Whether a backoff that is about to be appended follows a postponement. Workers of 0.6.0 do not say
- * so, but a postponed try leaves the step's number of tries as it was.
+ * Whether a backoff that is about to be appended follows a postponement. Workers of 0.6.0 do not
+ * say so, but a postponed try leaves the step's number of tries as it was.
  */
 export function isPostponement(
   context: ApplyContext,
@@ -58,6 +59,7 @@ export function isPostponement(
   { name, tries = 0 }: HistoryEntry,
 ): boolean {
   if (tries === 0) return true;
+
   const header = headerOf(task);
   const first = Math.max(0, header.length - MAX_SEARCHED_ENTRIES);
   for (let index = header.length - 1; index >= first; index--) {

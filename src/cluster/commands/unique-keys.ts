@@ -59,11 +59,11 @@ export interface Rival {
   readonly taskId: TaskId;
   readonly state: TaskState;
   readonly revision: Revision;
-  /** null if it has finished. */
+  /** The rival's entry, or null if the rival has finished. */
   readonly task: TaskEntry | null;
-  /** The task that has the key: this one, or the one for which it waits. */
+  /** The task that has the key: either the rival itself, or the task for which the rival waits. */
   readonly holderId: TaskId;
-  /** Whether the new task may join or replace it. */
+  /** Whether the new task may join or replace the rival. */
   readonly isAlike: boolean;
 }
 
@@ -74,15 +74,18 @@ export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
   const key = scopedKey(spec, spec.own.unique.key);
   const holder = uniqueKeys.getHolder(key, nowMs);
   if (holder === null) return null;
+
   const { taskId: holderId, retained } = holder;
   const isLike = (kind: string, handler: string | null): boolean =>
     kind === spec.options.kind && handler === handlerOf(spec.run);
+
   if (retained !== null) {
     const { state, submittedRevision: revision, kind, handler } = retained;
     const ended = kind === 'workflow' ? findEnded(context, holderId) : null;
     const isAlike = isLike(kind, handler) && (ended === null || isAlikeWorkflow(spec, ended));
     return { taskId: holderId, state, revision, task: null, holderId, isAlike };
   }
+
   const task = tasks.get(uniqueKeys.getWaiter(key) ?? holderId) as TaskEntry;
   const isAlike =
     isLike(task.options.kind, handlerOf(task.run)) &&
@@ -94,8 +97,9 @@ export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
 }
 
 /**
- * Cancelling a task with secrets needs the right to deploy its application. A task has no caller
- * here, so it must show that right: it has such secrets too, or is a run of the same schedule.
+ * Cancelling a task with secrets requires the right to deploy its application. The caller is not
+ * known here, so the new task itself must prove that right: it uses secrets of the same
+ * application, or is a run of the same schedule.
  */
 function mayReplace(spec: TaskSpec, other: TaskSpec): boolean {
   const [owner] = listSecretIds(other.options).map(toSecretOwner);
@@ -105,7 +109,10 @@ function mayReplace(spec: TaskSpec, other: TaskSpec): boolean {
   return application === owner && scheduleId === other.options.scheduleId;
 }
 
-/** Two arrays must run the same. The tasks of two graphs may differ, if the caller may change both. */
+/**
+ * Two arrays are alike if they run the same work. Two graphs may have different tasks, as long as
+ * the caller's scope covers the other graph too.
+ */
 function isAlikeWorkflow(spec: TaskSpec, other: TaskSpec): boolean {
   const [own, others] = [workflowOf(spec), workflowOf(other)];
   if (own === undefined || others === undefined) return true;
@@ -137,12 +144,14 @@ export function replaceRival(
   if (task === null) return null;
   const hasBegun = task.status.inProgress || (taskId === holderId && hasHistory(task));
   if (isCoalesced && (isRunning || hasBegun)) return null;
+
   let backoffUntil: ClusterTime = 0;
   for (const id of isCoalesced ? [taskId] : new Set([taskId, holderId])) {
     const replaced = tasks.get(id) as TaskEntry;
     if (replaced.status.backoffUntil > nowMs) backoffUntil = replaced.status.backoffUntil;
     replace(context, replaced, spec.id);
   }
+
   const { postponedSeq } = task.status;
   if (
     isCoalesced &&
@@ -155,8 +164,8 @@ export function replaceRival(
 }
 
 /**
- * Replaces the rival, if there is one, and adds the task. `unique.maxWait` brings its due time
- * forward, as an update would.
+ * Replaces the rival, if there is one, and adds the task. If the task would be due later than
+ * `unique.maxWait` allows, its due time is brought forward, as `updateTask` would do.
  */
 export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival | null): void {
   const carried = rival && replaceRival(context, spec, rival);
@@ -165,11 +174,14 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
     addTask(context, spec, carried);
     return;
   }
+
   const now = context.submitted.at;
-  // A task that has begun to run has ended the wait of those before it.
+  // `maxWait` counts from the first of a series of tasks that have replaced each other without
+  // running. Once the rival has begun to run, a new series starts.
   const waiting = rival?.task && hasOnlyWaited(context, rival.task) ? rival.task : null;
   const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
   const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
+
   const original = { priority: spec.options.priority, runAt, delay };
   const due = { delay: Math.min(delay, remainingMs), runAt: Math.min(runAt, now + remainingMs) };
   addTask(context, withOptions(spec, due), {

@@ -25,16 +25,19 @@ export function updateTask(
       ? { code: 'taskNotFound', taskId }
       : { code: 'taskNotPending', taskId, state: other.status.state };
   }
+
   const { options, own, status } = task;
   const correctedMs = getCorrectedMs(state.clockSegments);
   const missedMs = correctedMs - (command.correctedMs ?? correctedMs);
   const runAt = command.runAt && command.runAt - missedMs;
+
   const current = withCorrection(state, task);
   const isRescheduled = runAt !== undefined && Math.max(runAt, dueAt(current)) > state.nowMs;
   const next = isRescheduled ? nextDeadline(current) : null;
   if (isRescheduled && next !== null && next.at <= runAt)
     return { code: 'deadlineExceeded', taskId, deadline: next.deadline };
-  // Not earlier than now, or the task would seem to have waited for a node since then.
+
+  // `runAt` is never set to the past, or the task would seem to have waited for a node since then.
   const newOptions = isRescheduled
     ? {
         ...getCorrection(state, task),
@@ -48,6 +51,7 @@ export function updateTask(
     original: status.original ?? { priority: options.priority, runAt: own.runAt, delay: own.delay },
     backoffUntil: isRescheduled ? 0 : status.backoffUntil,
   };
+
   const updated = withOptions(task, newOptions);
   const newBytes =
     specBytes(updated) +
@@ -55,6 +59,7 @@ export function updateTask(
     statusBytes({ ...status, ...newStatus });
   const spaceError = checkSpace(state, newBytes - taskBytes(task));
   if (spaceError !== null) return spaceError;
+
   dequeue(state.queues, task);
   changeOptions(context, task, newOptions);
   changeTask(context, task, newStatus);

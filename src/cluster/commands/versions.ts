@@ -50,12 +50,14 @@ export function nextVersionCommand(
   afterMs: number,
 ): Command | null {
   if (managers.some((manager) => manager.version === null)) return null;
+
   const common = Math.min(...managers.map((manager) => manager.version as number));
   const { number, next } = version;
   if (next === null)
     return common > number
       ? { type: 'planVersion', next: { number: common, at: nowMs + afterMs } }
       : null;
+
   if (common < next.number) return { type: 'planVersion', next: null };
   return nowMs >= next.at && managers.every(({ isConnected }) => isConnected)
     ? raiseVersion(next.number, versions)

@@ -16,22 +16,23 @@
  *   checking   The worker downloads and checks each backup, and unpacks archives into new
  *              directories. The old volumes still serve.
  *   loading    Everything that uses the old volumes is stopped, and nothing can start on them. The
- *              worker loads dumps into the new directories, through a temporary instance or as files,
- *              and checks that each service finds its data there.
+ *              worker loads dumps into the new directories, through a temporary instance or as
+ *              files, and checks that each service finds its data there.
  *   done       One command has replaced all the volumes by volumes with new ids. The workers set
  *              the old directories aside, and give the new directories their names.
  *
- * - The old directory is never written to or deleted. If the task ends before `done`, the old volume
- *   becomes ready again (backup-tasks.ts).
- * - Only the current attempt can reach `done`, and only after its directories are synced to the disk.
- *   Every attempt has its own directories, so a retry starts with empty ones.
+ * - The old directory is never written to or deleted. If the task ends before `done`, the old
+ *   volume becomes ready again (backup-tasks.ts).
+ * - Only the current attempt can reach `done`, and only after its directories are synced to the
+ *   disk. Every attempt has its own directories, so a retry starts with empty ones.
  * - A directory is mounted only if its id is that of the volume in the state. So neither a new
  *   directory before `done`, nor an old directory after `done`, can ever serve.
  * - A worker removes a new directory only if the leader lists neither its attempt nor its volume.
  * - A volume that is being restored cannot be created, moved, deleted or backed up.
  *
- * A test of a restore loads and checks its dumps in isolation, while the old volumes serve. Its task
- * is never the `taskId` of a record. So a test cannot enter a later phase, and backups continue.
+ * A test of a restore loads and checks its dumps in isolation, while the old volumes serve. Its
+ * task is never the `taskId` of a record. So a test cannot enter a later phase, and backups
+ * continue.
  *
  * Reasons: docs/decisions/volume-backups.md.
  */
@@ -95,15 +96,18 @@ export function storePolicies(
       volumes.removeBackups(name);
 }
 
-/** The command that makes a volume's dump and the service in which it runs, or null without a dump. */
+/**
+ * The command that makes a volume's dump and the service in which it runs, or null without a dump.
+ */
 function getDump(policy: DeclaredPolicy) {
   const { commands } = policy || {};
   return commands ? { service: commands.service, dump: commands.dump } : null;
 }
 
 /**
- * The old dump command may hang, or may save the wrong data, so a backup with the new command is due
- * at once. A running task gets a new attempt, so that whoever waits for that task gets a backup.
+ * The old dump command may hang, or may save the wrong data, so a backup with the new command is
+ * due at once. A running task gets a new attempt, so that whoever waits for that task gets a
+ * backup.
  */
 function replaceBackup(context: ApplyContext, name: string): void {
   const { state } = context;
@@ -117,7 +121,10 @@ function replaceBackup(context: ApplyContext, name: string): void {
   if (isBackingUp) supersedeAttempt(context, task, 'the dump command has changed');
 }
 
-/** By default the task asks for no resources, so it can run on a full node. Its queue is the volume's name. */
+/**
+ * By default the task asks for no resources, so it can run on a full node. Its queue is the
+ * volume's name.
+ */
 function addBackupTask(
   context: ApplyContext,
   verb: keyof typeof COMMAND_WORDS,
@@ -150,6 +157,7 @@ export function backUpVolume(
   const { state, index } = context;
   const volume = state.volumes.byName.get(name);
   if (volume === undefined) return { code: 'volumeNotFound', id: name };
+
   const record = getRecord(state, name);
   const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
@@ -160,6 +168,7 @@ export function backUpVolume(
     );
   const problem = findVolumeProblem(state, volume);
   if (problem !== null) return conflict(name, `it cannot be backed up now, because ${problem}`);
+
   if (record.taskId === null) {
     // The task mounts the volume, so it never runs while the volume is missing or outdated.
     const volumes = [{ name, target: null, readOnly: true, shared: false }];
@@ -208,6 +217,7 @@ export function restoreVolume(context: ApplyContext, command: CommandOf<'restore
         `the cluster has ${MAX_VOLUMES} volumes, which is the limit: delete one`,
       );
   }
+
   if (test !== undefined) return beginTest(context, command, test.memoryMiB);
 
   for (const { name } of parts) cancelTest(context, name, STOP_REASON);
@@ -255,6 +265,7 @@ export function advanceRestore(
   const current = getRecord(state, id).restore?.phase;
   if (task === null || current === undefined) return attemptIsOver(id);
   if (current === phase || current === 'done') return { code: 'ok', revision: index };
+
   const records = listTaskRecords(state, task.id);
   const users = listAttemptsOn(
     state,
@@ -262,6 +273,7 @@ export function advanceRestore(
   );
   if (phase === 'done' && (current !== 'loading' || users.length > 0))
     return conflict(id, 'its users have not been stopped');
+
   for (const record of records) {
     state.volumes.putBackups({
       ...record,
@@ -271,7 +283,9 @@ export function advanceRestore(
     const volume = state.volumes.byName.get(record.name);
     if (volume !== undefined) updateNode(context, volume.nodeId);
   }
-  // A service replaces a cancelled instance, and an evicted job runs again. Both then wait for the volume.
+
+  // A service replaces a cancelled instance, and an evicted job runs again. Both then wait for the
+  // volume.
   for (const user of users)
     if (user.options.kind === 'instance') cancel(context, user.id, STOP_REASON);
     else if (user.status.revocation === null) requestStop(context, user, { evicted: true });

@@ -31,7 +31,10 @@ export function checkNoRestore({ volumes }: ClusterState, name: string): Outcome
   );
 }
 
-/** Ends the test of a volume's restore, if there is such a test. Its worker can take no further steps. */
+/**
+ * Ends the test of a volume's restore, if there is such a test. Its worker can take no further
+ * steps.
+ */
 export function cancelTest(context: ApplyContext, name: string, reason: string): void {
   const test = context.state.volumes.backups.get(name)?.test;
   if (test === undefined) return;
@@ -39,7 +42,10 @@ export function cancelTest(context: ApplyContext, name: string, reason: string):
   cancel(context, test.taskId, reason);
 }
 
-/** Asks a node's worker for an empty volume. One that no worker has declared yet is given up. */
+/**
+ * Asks a node's worker to create an empty volume. If the volume is still being created on another
+ * node, that request is given up.
+ */
 export function createVolume(
   context: ApplyContext,
   { id: name, nodeId, isPinned }: CommandOf<'createVolume'>,
@@ -49,8 +55,10 @@ export function createVolume(
   const existing = volumes.byName.get(name);
   const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
+
   if (existing?.nodeId === nodeId) {
-    // The leader may have chosen this node too, and would choose another if its worker is slow.
+    // The leader may have chosen this node too. Pin the volume, or the leader would choose another
+    // node if this worker is slow.
     if (isPinned && existing.state === 'creating') volumes.put({ ...existing, isPinned });
     return { code: 'ok', revision: index };
   }
@@ -58,6 +66,7 @@ export function createVolume(
     return conflict(name, `it exists on node ${existing.nodeId}: delete it, or move it`);
   if (!isPinned && (existing?.isPinned || !state.settings.autoCreateVolumes))
     return { code: 'stale', reason: `volume ${name} is not for the leader to create` };
+
   const node = state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.volumes === null || !inScope(node.queues, name))
@@ -67,15 +76,16 @@ export function createVolume(
     return conflict(name, `node ${nodeId} has a copy of it: restart its worker to use that`);
   if (existing === undefined && volumes.byName.size >= MAX_VOLUMES)
     return conflict(name, `the cluster has ${MAX_VOLUMES} volumes, which is the limit: delete one`);
+
   if (existing !== undefined) discard(context, existing);
-  // With the time, because two clusters that were restored from one backup use the same indexes.
+  // The id includes the time, because two clusters restored from one backup use the same indexes.
   const id = `${Math.floor(nowMs).toString(36)}-${index}`;
   putVolume(context, { name, id, nodeId, state: 'creating', isPinned, createdAt: nowMs });
   updateNode(context, nodeId);
   return { code: 'ok', revision: index };
 }
 
-/** Makes the copy that a node has declared the volume. It neither copies nor deletes data. */
+/** Moves a volume to a node that has declared a copy of it. No data is copied or deleted. */
 export function moveVolume(
   context: ApplyContext,
   { id: name, nodeId, allowOutdated, scope }: CommandOf<'moveVolume'> & Restrictions,
@@ -86,12 +96,14 @@ export function moveVolume(
   const node = state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   if (node.readyVolumes.includes(name)) return { code: 'ok', revision: index };
+
   const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
   if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   const copy = inScope(node.queues, name) ? findCopy(state, node, name) : undefined;
   if (copy === undefined)
     return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
+
   const attempts = [...(state.nodes.get(volume.nodeId)?.assigned.values() ?? []), ...state.revoked];
   const [user] = attempts
     .filter(({ options }) => mounts(options, name))
@@ -99,14 +111,16 @@ export function moveVolume(
     .sort();
   if (user !== undefined)
     return conflict(name, `${user} still runs on it: stop that, and then copy the volume again`);
+
   const defect = allowOutdated ? null : findCopyDefect(volume, copy);
   if (defect !== null)
     return conflict(
       name,
       `the copy on node ${nodeId} ${defect}: copy the volume again, or give up the newer data with --allow-outdated (allowOutdated)`,
     );
+
   state.volumes.remove(volume);
-  // The last writer may have ended without a report, which adds one.
+  // Add one generation, because the last writer may have ended without reporting its generation.
   const abandonedGeneration = Math.max(volume.abandonedGeneration ?? 0, generationOf(volume) + 1);
   const data = { id: copy.id, generation: generationOf(copy), abandonedGeneration };
   putVolume(context, { ...volume, ...data, nodeId, state: 'created' });
@@ -124,8 +138,10 @@ export function deleteVolume(
   if (volume === undefined) return { code: 'volumeNotFound', id };
   const restoring = checkNoRestore(state, id);
   if (restoring !== null) return restoring;
+
   const users = listVolumeUsers(state, id, scope).slice(0, 5);
   if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
+
   // A copy would become the volume at its worker's next registration, with outdated data.
   const hasCopy = (node: NodeEntry): boolean =>
     inScope(node.queues, id) && !isHome(node, volume) && !!findCopy(state, node, id);
@@ -144,7 +160,10 @@ export function deleteVolume(
   return { code: 'ok', revision: context.index };
 }
 
-/** The record stays until its worker has removed the directory, which would else be found again. */
+/**
+ * Marks a volume for deletion. Its record stays until the worker has removed the directory.
+ * Otherwise the directory would be adopted as a volume again.
+ */
 export function discard(context: ApplyContext, volume: Volume): void {
   const { volumes } = context.state;
   // Some nodes never return, so these records are limited too.
@@ -154,19 +173,22 @@ export function discard(context: ApplyContext, volume: Volume): void {
       .sort(([keyA, a], [keyB, b]) => a.createdAt - b.createdAt || (keyA < keyB ? -1 : 1));
     if (oldest !== undefined) volumes.remove(oldest[1]);
   }
+
   putVolume(context, { ...volume, state: 'deleting' });
   updateNode(context, volume.nodeId);
 }
 
 /**
- * The state of a new timeline may be older than a volume. So a name that it does not know may have
- * data on a node that is away, and so may a volume that it was still creating.
+ * Called when a new timeline begins, whose state may be older than some volumes. A volume that the
+ * state does not know, or was still creating, may have data on a node that is away. So the leader
+ * stops creating volumes automatically.
  */
 export function distrustVolumes(context: ApplyContext): void {
   const { state } = context;
   state.settings = { ...state.settings, autoCreateVolumes: false };
   for (const volume of [...state.volumes.byName.values()])
     if (volume.state === 'creating') state.volumes.remove(volume);
+
   // A restore in this state has probably ended long ago, and must not replace the data once more.
   const taskIds = [...state.volumes.backups.values()].flatMap(({ taskId }) => taskId ?? []);
   for (const taskId of new Set(taskIds.sort()))

@@ -47,6 +47,7 @@ export function advanceGraph(context: ApplyContext): void {
   const { state } = context;
   const { graph, nowMs } = state;
   if (graph.dueAt > nowMs) return;
+
   state.recorder.beginCommand(BY_WORKFLOW);
   const isDue = () => (graph.pendingWork.first?.workAt ?? Number.POSITIVE_INFINITY) <= nowMs;
   doBoundedWork(context, MAX_WORK_PER_BATCH, isDue, (budget) =>
@@ -56,19 +57,22 @@ export function advanceGraph(context: ApplyContext): void {
 }
 
 /**
- * Does what is due for a node, and returns the cost in work units. The cost must be 0 if nothing changes,
- * because only a restarted replica repeats such a call.
+ * Does what is due for a node of the graph, and returns the cost in work units. A call that changes
+ * nothing must cost 0. Only a restarted replica repeats such a call, and all replicas must spend
+ * the same budget.
  */
 function advanceNode(context: ApplyContext, node: GraphNode, budget: number): number {
   const { tasks, graph, nowMs } = context.state;
   const { id, edges, workflow } = node;
   if (workflow !== null && workflow.record.unexpanded > 0) return expand(context, workflow, budget);
   if (workflow !== null && graph.canContinue(workflow.record)) return retryNext(context, workflow);
+
   const dependents = graph.targets.get(id)?.edges.size ?? 0;
   const cost =
     1 + (edges.length + dependents + (workflow?.members.size ?? 0)) / EDGES_PER_WORK_UNIT;
   const task = tasks.get(id) as TaskEntry;
   const stop = getStop(node);
+
   if (node.isEarlyEnd) graph.removeEarlyEnd(id);
   else if (node.isActive) return stopAttempt(context, node, task) ? cost : 0;
   else if (needsKeyCheck(node)) return cost + resolveKey(context, task);
@@ -85,7 +89,7 @@ function advanceNode(context: ApplyContext, node: GraphNode, budget: number): nu
 
 /** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
 function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEntry): boolean {
-  // Its dependencies are checked again when it is no longer active.
+  // The member's dependencies are checked again when it is no longer active.
   context.state.graph.setWorkAt(node, Number.POSITIVE_INFINITY);
   const stop = getStop(node);
   const isForced = stop?.level === STOP_LEVELS.force;
@@ -96,7 +100,9 @@ function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEnt
   return true;
 }
 
-/** Creates all elements of a new array in an ordered group, so that no later task gets before them. */
+/**
+ * Creates all elements of a new array in an ordered group, so that no later task gets before them.
+ */
 export function expandIfOrdered(context: ApplyContext, id: TaskId): void {
   const { graph, queues } = context.state;
   const entry = graph.workflows.get(id);
@@ -111,14 +117,17 @@ function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): nu
   const workflow = entry.spec as WorkflowSpec;
   const links = { dependsOn: [], parent: id, isElement: true } as const;
   const element = fromTemplate({ ...(workflow.template as TaskTemplate), links });
+
   const cost = Math.ceil((entry.elementBytes + entry.elementPayloadBytes) / BYTES_PER_WORK_UNIT);
   const count = Math.min(unexpanded, Math.ceil(budget / cost));
   const first = workflowSize(workflow) - unexpanded;
   const inputs = getHandlerInputs(workflow);
+
   for (let index = first; index < first + count; index++) {
     const input = inputs?.[index] ?? element.input;
     addTask(context, { ...element, id: memberId(id, workflow, index), input }, null);
   }
+
   graph.update(entry, { unexpanded: unexpanded - count });
   return count * cost;
 }
@@ -130,13 +139,17 @@ const REASONS = {
   skipped: 'was skipped',
 } as const;
 
-/** The ending that a node gets from its dependencies. A failure outweighs a cancel, and that a skip. */
+/**
+ * The ending that a node gets from its dependencies. A failure outweighs a cancel, and a cancel
+ * outweighs a skip.
+ */
 function findEnding({ edges, broken, stale }: GraphNode): ForcedEnding {
   const wanted = broken > 0 ? 'broken' : stale > 0 ? 'stale' : 'skipped';
   const unmet = edges.filter((edge) => getEdgeState(edge) === wanted);
   const candidates = unmet.length > 0 ? unmet : edges.filter(({ on }) => needsFailure(on));
   const failed = candidates.find(({ target }) => target.end?.outcome === 'failed');
   const { target, on } = failed ?? (candidates[0] as Edge);
+
   const { outcome, cause } = target.end as Ending;
   const because = cause === target.id ? '' : ` because of task ${cause}`;
   const what = `${target.id} ${REASONS[outcome]}${because}`;
@@ -155,16 +168,19 @@ function finishWorkflow(context: ApplyContext, task: TaskEntry, record: Workflow
   const { id, stop, succeeded, cancelled, skipped } = record;
   const failed = record.failed - record.allowed;
   const isStopped = stop !== null && stop.level > STOP_LEVELS.failFast && stop.shares === undefined;
+
   // Like a task, a workflow that was asked to stop still succeeds if all its members did.
   if (isStopped && (succeeded === 0 || failed + cancelled + skipped > 0)) {
     finishAs(context, task, stop, tally);
     return;
   }
+
   changeLinks(context, task, { hasRunElsewhere: tally.ran > 0 });
   if (failed + cancelled === 0) {
     finishTask(context, task, 'succeeded', { ...NO_RESULT, value: tally }, '');
     return;
   }
+
   const outcome = failed > 0 ? 'failed' : 'cancelled';
   const size = succeeded + record.failed + cancelled + skipped;
   const count = failed > 0 ? `${failed} failed` : `${cancelled} cancelled`;

@@ -17,7 +17,10 @@ import { changeHeader, headerOf, putEntry, readEntry } from '../../state/history
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 import { deliver } from './waits.js';
 
-/** One such child is enough to refuse a retry. The others serve if that child was retried by hand. */
+/**
+ * One child with an aborted step is enough to refuse a retry. More are noted in case that child has
+ * been retried by hand.
+ */
 const MAX_NOTED_CHILDREN = 10;
 const MAX_NAMED_STEPS = 5;
 
@@ -50,7 +53,10 @@ export function withdrawStep(context: ApplyContext, task: TaskEntry, { index }: 
   deliver(context, task, { kind: 'reopen', name: '', ref: index });
 }
 
-/** Tells the ancestors of a child about its aborted step, so that their retry need not search for it. */
+/**
+ * Tells the ancestors of a child about its aborted step, so that their retry need not search for
+ * it.
+ */
 export function noteAbortedChild(context: ApplyContext, child: TaskEntry): void {
   const { state } = context;
   for (let parent = findParent(state, child); parent; parent = findParent(state, parent)) {
@@ -72,7 +78,9 @@ function findParent({ tasks }: ClusterState, child: Task): TaskEntry | undefined
   return parent && parent.submitted.revision < child.submitted.revision ? parent : undefined;
 }
 
-/** Why the task `retriedId` needs a choice. The steps belong to `ownerId`, which may be its child. */
+/**
+ * Why the task `retriedId` needs a choice. The steps belong to `ownerId`, which may be its child.
+ */
 export function describeAbortedSteps(
   steps: readonly AbortedStep[],
   ownerId: TaskId,

@@ -24,13 +24,16 @@ export function submitChildren(
     return refused(
       'a child would wait forever: its unique key or ordered group is held by an ancestor, or by a task that waits for one',
     );
+
   const refusal = toRefusal(submit(context, spec));
   if (refusal?.verdict !== 'stateFull' || !mayOverdrawForChildren(context.state, task))
     return refusal;
+
   if (isOverdraftTooDeep(context.state))
     return refused(
       'they are nested too deeply for a full cluster: end the recursion, or raise the limit of the state',
     );
+
   const links = { ...(spec.own.links as TaskLinks), isOverdraft: true } as const;
   return toRefusal(submit(context, withOptions(spec, { links })));
 }

@@ -15,27 +15,31 @@ import { append, cancelHistory } from './waits.js';
 
 type Signal = Required<HistoryTables['signal']>;
 
-/** How many ids of requests a new history takes over. With all of them it would grow for ever. */
+/** How many request ids a new history takes over. If it kept all ids, it would grow forever. */
 const MAX_KEPT_REQUESTS = 1000;
 
 /**
- * Replaces the history by one that has only the note at `index`, which holds the next input, and the
- * signals and the cancel that the handler has not seen.
+ * Replaces the task's history with a new history. The new history has only the note at `index`,
+ * which holds the next input, and any signals and cancel that the handler has not seen.
  */
 export function continueAsNew(context: ApplyContext, task: TaskEntry, index: number): void {
   const header = headerOf(task);
   if (index >= header.length) return;
+
   const { payload = 'null', seen = index } = readEntry(context, header, index).entry;
   const signals = [
     ...listUnseenSignals(context, header, seen),
     ...listUnusedSignals(context, header),
   ];
+
   cancelChildren(context, task, 'has continued as new');
-  // Its records are deleted at the end of the batch, or later.
+  // The records of the old history are deleted at the end of the batch, or later.
   dropHistory(context, task);
+
   append(context, task, { entry: { kind: 'note', name: '', payload }, at: context.state.nowMs });
   changeHeader(context, task, { lostBefore: task.status.lostAttempts });
   if (header.isCancelled) cancelHistory(context, task);
+
   for (const signal of signals) keepSignal(context, task, signal);
   const requests = header.counts.request;
   for (let position = Math.max(0, requests - MAX_KEPT_REQUESTS); position < requests; position++)

@@ -7,9 +7,9 @@ import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
 
 /* What a history may add, also to a full cluster: docs/internals/history.md#a-full-cluster. */
 
-/** Beyond this share above the limit of the state, the next two limits apply. */
+/** Once the state exceeds its limit by this share, MAX_OVERDRAFT_DEPTH and WAITS_SHARE apply. */
 const MAX_OVERDRAFT = 0.5;
-/** How many generations of children that do not fit may be unfinished. */
+/** How deeply unfinished children may be nested if they were admitted beyond the state's limit. */
 const MAX_OVERDRAFT_DEPTH = 16;
 /** The share of the limit that the open waits of all tasks may take. */
 const WAITS_SHARE = 0.1;
@@ -24,8 +24,8 @@ export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: nu
   hasRoomForHistory(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
 
 /**
- * Whether a task may write its first entry. A full cluster first finishes what it has begun, and
- * children are a part of that.
+ * Whether a task may write its first entry. A full cluster finishes the tasks that are in progress
+ * before it lets new tasks begin. Children may always begin, because their parent is in progress.
  */
 export function mayBegin(state: ClusterState, { own: { links } }: TaskEntry): boolean {
   if (hasRoomForHistory(state, 0) && mayOverdraw(state, 0)) return true;
@@ -33,14 +33,20 @@ export function mayBegin(state: ClusterState, { own: { links } }: TaskEntry): bo
   return workflow?.own.links?.owner !== undefined || !hasOtherWork(state);
 }
 
-/** Whether a task in progress is on a node. Suspended ones may wait for the task that asks. */
+/**
+ * Whether any node has a task that is in progress. Suspended tasks do not count, because they may
+ * be waiting for the very task that wants to begin.
+ */
 function hasOtherWork({ nodes }: ClusterState): boolean {
   for (const { assigned } of nodes.values())
     for (const { status } of assigned.values()) if (status.inProgress) return true;
   return false;
 }
 
-/** Without room, only the oldest attempt with a history on each node goes on. It has its slot. */
+/**
+ * If the state is full, only the oldest attempt in progress on each node may keep writing. That
+ * attempt already has a slot, so it is able to finish.
+ */
 export function mayWrite(
   state: ClusterState,
   node: NodeEntry,
@@ -62,8 +68,9 @@ export const hasRoomForWaits = (state: ClusterState, task: TaskEntry, count: num
   mayOverdraw(state, 0, MAX_OVERDRAFT);
 
 /**
- * Whether the task may start children that do not fit. Only one line of descent does so at a time.
- * A tree of tasks is then finished depth first, which needs the least room.
+ * Whether the task may start children that do not fit into the state. Only one line of descent (a
+ * task, its child, that child's child) may do so at a time. A tree of tasks is then finished depth
+ * first, which needs the least room.
  */
 export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): boolean {
   const lineage = new Set<TaskId | undefined>();
@@ -75,6 +82,9 @@ export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): bo
   return [...state.histories.overdrafts].every(({ id }) => lineage.has(id));
 }
 
-/** Whether that line of descent must end. If it waited instead, all other parents would too. */
+/**
+ * Whether the line of descent that overdraws the state is so deep that further children must be
+ * refused. If it waited for room instead, all other parents would have to wait too.
+ */
 export const isOverdraftTooDeep = (state: ClusterState): boolean =>
   state.histories.overdrafts.size >= MAX_OVERDRAFT_DEPTH && !mayOverdraw(state, 0, MAX_OVERDRAFT);

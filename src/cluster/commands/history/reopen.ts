@@ -33,9 +33,11 @@ const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
 const MAX_CHECKED_DEPTH = 16;
 
 /**
- * `withdrawn` has the errors after which the handler has begun no step or children, oldest first.
- * `lastError` is the index of the newest error before those, or -1. `cancelIndex` is the index of the
- * cancel, if the cancel is withdrawn.
+ * Finds the errors that a retry withdraws.
+ *
+ * - `withdrawn` has the errors after which the handler has begun no step or children, oldest first.
+ * - `lastError` is the index of the newest error before those errors, or -1.
+ * - `cancelIndex` is the index of the cancel, if the cancel is withdrawn.
  */
 function findErrors(context: ApplyContext, header: HistoryHeader) {
   const errors: StoredError[] = [];
@@ -46,6 +48,7 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
     errors.push({ ...fields, index: lastError });
     lastError = previousError;
   }
+
   const isCancelled = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
   const withdrawn = errors.reverse().filter(({ code }) => !isCancelled || code !== 'cancelled');
   const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
@@ -55,7 +58,10 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
 /** The reason as a clause about the task, followed by advice. */
 type RetryRefusal = string;
 
-/** Why a plain retry of this finished task could only replay its end, or null if it can do more. */
+/**
+ * Explains why a plain retry of this finished task would only replay its history to the same end.
+ * Returns null if a retry can make progress.
+ */
 export function findRetryObstacle(
   context: ApplyContext,
   task: Task,
@@ -63,13 +69,16 @@ export function findRetryObstacle(
 ): RetryRefusal | null {
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
+
   const isStored = result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
   const { withdrawn, lastError, isCancelled } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
+
   if (header.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
   if (!isStored || state !== 'failed') return null;
+
   const [first, second] = withdrawn;
   if (first?.code === 'childFailed' && second === undefined) {
     const { workflowId } = readEntry(context, header, first.ref as number);
@@ -84,6 +93,7 @@ export function findRetryObstacle(
     const obstacle = child && findRetryObstacle(context, child, depth + 1);
     return obstacle && `its child ${cause} must be retried first, and ${obstacle}`;
   }
+
   if (first !== undefined || lastError < 0) return null;
   const { entry } = readEntry(context, header, lastError);
   const { name } = entry.ref === undefined ? entry : readEntry(context, header, entry.ref).entry;
@@ -144,15 +154,20 @@ export function reopenHistory(
   return withdrawn.length + repeated.length + waits.length;
 }
 
-/** Forgets the steps, checkpoints, signals and stream of a task. If it had begun, its steps get new keys. */
+/**
+ * Forgets the steps, checkpoints, signals and stream of a task. If the task had begun, its
+ * generation rises, so that its steps get new keys.
+ */
 export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   const { histories } = context.state;
   const { history, generation } = task.status;
   if (history === null) return;
+
   for (const wait of histories.listWaits(task.id)) histories.removeWait(wait);
   histories.drop(history);
   if (history.stream !== undefined) context.events.push({ type: 'streamed', taskId: task.id });
   context.state.attemptLogs.take(task.id);
+
   const hasBegun = history.length > 0 || history.isDiscarded;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
 }

@@ -22,10 +22,15 @@ import { groupOpensAt, toGroupId, touchGroup } from '../../state/queues/groups.j
 import { chargeRateLimits } from '../../state/queues/queue-table.js';
 import type { ClusterState, TaskEntry } from '../../state/state.js';
 
-/** A line is checked at least this often, because `resume` or new settings can open its limit early. */
+/**
+ * A line is checked at least this often, because `resume` or new settings can open its limit early.
+ */
 const RECHECK_MS = 1000;
 
-/** The queue or group that allows the task's next start later, or null if both allow it now. */
+/**
+ * The limit that delays the task's next start: that of its queue or of its group, whichever opens
+ * later. Returns null if both allow a start now.
+ */
 export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane }: TaskEntry) {
   const { name, heldUntil, bucket, settings } = schedulingClass.queueEntry;
   const queueOpensAt = Math.max(heldUntil, rateOpensAt(bucket, settings.rateLimit));
@@ -36,8 +41,12 @@ export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane
 }
 
 /**
- * For a backoff that is due: charges its try, or puts it in line. The caller must end the wait if it is
- * `admitted`, and tell the attempt if it is `held` for too long to keep the slot.
+ * Decides what happens to a backoff that is due:
+ *
+ * - `admitted`: The try may start, and is charged if limits apply. The caller must end the wait.
+ * - `waiting`: The wait is in a line.
+ * - `held`: The wait is in a line, and has just turned out to be too long for the task to keep its
+ *   slot. The caller must tell the attempt.
  */
 export function admitRetry(
   state: ClusterState,
@@ -47,15 +56,18 @@ export function admitRetry(
   const { histories, queues, nowMs } = state;
   const { nodeId, revocation } = task.status;
   if (!wait.isPaced || nodeId === null || revocation !== null) return 'admitted';
+
   const limit = findClosedLimit(state, task);
   if (limit === null) {
     chargeRateLimits(state, task);
     if (task.lane !== null) touchGroup(queues, task.lane.group);
     return 'admitted';
   }
+
   const { since = Math.min(wait.until, nowMs), isHeld: wasHeld = false } = wait.line ?? {};
   const isHeld = wasHeld || limit.isLong;
-  // Held waits form a line of their own, so that each of the others comes first, and is told too.
+  // Held waits move to a line of their own. Each wait behind them then reaches the front of the
+  // original line, so that its attempt is told about the hold too.
   const line = { id: isHeld ? `${limit.id} held` : limit.id, since, isHeld };
   histories.replaceWait({ ...wait, until: Math.min(limit.opensAt, nowMs + RECHECK_MS), line });
   return isHeld && !wasHeld ? 'held' : 'waiting';

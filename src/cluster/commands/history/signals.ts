@@ -8,19 +8,22 @@ import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { fitsHistory, hasRoomForSignal } from './limits.js';
 import { endWait } from './waits.js';
 
-/** Passes a signal to the oldest wait for its name, or keeps it for the next one. */
+/** Passes a signal to the oldest wait for its name, or keeps the signal for a future wait. */
 export function signal(context: ApplyContext, command: CommandOf<'signal'>): Outcome {
   const { state, lookup, index: revision } = context;
   const { taskId, name, requestId } = command;
   const found = findTask(state, taskId, lookup);
   if (found === null) return { code: 'taskNotFound', taskId };
+
   const { history, closing } = found.status;
   const request = requestId && `${requestId} ${name}`;
   if (request && findRow(context, history, 'request', request)) return { code: 'ok', revision };
+
   if (found.run.type !== 'handler') return { code: 'signalRejected', taskId, reason: 'noHandler' };
   const task = state.tasks.get(taskId);
   if (task === undefined || closing !== null)
     return { code: 'taskFinished', taskId, state: (closing ?? found.status).state };
+
   const reason = accept(context, task, command);
   if (reason !== null) return { code: 'signalRejected', taskId, reason };
   if (request) putRow(context, task, 'request', request, true);
@@ -36,18 +39,22 @@ function accept(
   const { state } = context;
   const header = headerOf(task);
   const bytes = plainBytes(payload);
+
   const wait = findWait(context, task, 'wait', name);
-  // Neither unused signals nor a full state keep a task from getting the one that it waits for.
+  // A task gets the signal that it is waiting for, even if it has too many unused signals or the
+  // state is full.
   if (wait !== undefined) {
     if (!fitsHistory(header, compressedBytes(payload), bytes)) return 'tooLarge';
     endWait(context, task, wait, { payload });
     return null;
   }
+
   const unusedSignals = header.unusedSignals + 1;
   const unusedSignalBytes = header.unusedSignalBytes + bytes;
   if (unusedSignals > MAX_UNUSED_SIGNALS || unusedSignalBytes > MAX_UNUSED_SIGNAL_BYTES)
     return 'tooMany';
   if (!hasRoomForSignal(state, task, bytes)) return 'stateFull';
+
   keepSignal(context, task, { name, at: state.nowMs, payload });
   return null;
 }
@@ -61,6 +68,7 @@ export function keepSignal(
   const { name, payload } = row;
   const header = headerOf(task);
   const { sent, taken } = findRow(context, header, 'inbox', name) ?? { sent: 0, taken: 0 };
+
   changeHeader(context, task, {
     unusedSignals: header.unusedSignals + 1,
     unusedSignalBytes: header.unusedSignalBytes + plainBytes(payload),
@@ -76,9 +84,11 @@ const findWait = ({ state }: ApplyContext, task: TaskEntry, kind: 'wait' | 'slee
 export function wake(context: ApplyContext, { taskId, name }: CommandOf<'wake'>): Outcome {
   const { state, lookup, index: revision } = context;
   if (findTask(state, taskId, lookup) === null) return { code: 'taskNotFound', taskId };
+
   const task = state.tasks.get(taskId);
   const sleep = task && findWait(context, task, 'sleep', name);
   if (task === undefined || sleep === undefined) return { code: 'notSleeping', taskId, name };
+
   endWait(context, task, sleep, {});
   state.recorder.recordTask(task);
   return { code: 'ok', revision };

@@ -26,8 +26,8 @@ const FULL_PART_BYTES = 2048;
 const MIN_SWEEP_BYTES = 32 << 10;
 
 /**
- * The most that these segments add to the size of a history. The result is negative if a reset frees
- * more than the segments need, and null if the stream has reached one of its own limits.
+ * The most that these segments add to the size of a history. The result is negative if a reset
+ * frees more than the segments need, and null if the stream has reached one of its own limits.
  */
 export function measureStreamGrowth(
   context: ApplyContext,

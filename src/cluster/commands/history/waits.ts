@@ -46,21 +46,27 @@ export function append(context: ApplyContext, task: TaskEntry, record: EntryReco
   const { kind, code, payload, error } = record.entry;
   const { length, bytes, expandedBytes, lastError } = headerOf(task);
   const isError = kind === 'failure' || kind === 'cancel' || code !== undefined;
+
   changeHeader(context, task, {
     length: length + 1,
     bytes: bytes + compressedBytes(payload) + compressedBytes(error),
     expandedBytes: expandedBytes + plainBytes(payload),
     lastError: isError ? length : lastError,
   });
+
   const linked = isError ? { ...record, previousError: lastError } : record;
   putEntry(context, headerOf(task), length, linked);
   return length;
 }
 
-/** Appends an entry of the managers. It reaches the current attempt, or resumes a suspended task. */
+/**
+ * Appends an entry that comes from the managers, not from the worker. The entry is sent to the
+ * current attempt, or resumes the task if the task is suspended.
+ */
 export function deliver(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): number {
   const { state, events } = context;
   const index = append(context, task, { entry, at: state.nowMs });
+
   const { nodeId, suspension } = task.status;
   if (nodeId !== null) events.push({ type: 'appended', nodeId, taskId: task.id });
   else if (suspension !== null && suspension.until > state.nowMs) {
@@ -91,7 +97,10 @@ export const toOpenWait = (
   ...(isPostponed && { isPostponed }),
 });
 
-/** Opens the wait that the entry at `index` has begun. Unless it is for children, it may end at once. */
+/**
+ * Opens the wait that the entry at `index` has begun. The wait may end at once, for example because
+ * its signal has already arrived. A wait for children never ends here.
+ */
 export function openWait(
   context: ApplyContext,
   task: TaskEntry,
@@ -101,6 +110,7 @@ export function openWait(
   const wait = toOpenWait(task.id, index, record);
   context.state.histories.addWait(wait);
   updateRetrying(context.state, task);
+
   if (wait.kind === 'children') return wait;
   if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
   else if (wait.kind === 'wait') {
@@ -111,7 +121,10 @@ export function openWait(
   return wait;
 }
 
-/** Tells the attempt not to keep its slot for this backoff. Its other steps may still keep it. */
+/**
+ * Tells the attempt that this backoff is too long to keep the slot for. The attempt may still keep
+ * the slot for its other steps.
+ */
 function noteHeld(context: ApplyContext, task: TaskEntry, { index }: OpenWait): void {
   deliver(context, task, { kind: 'note', name: '', ref: index, payload: HELD_NOTE });
 }
@@ -132,6 +145,7 @@ function takeSignal(
   const header = headerOf(task);
   const inbox = findRow(context, header, 'inbox', name);
   if (inbox === undefined || inbox.taken === inbox.sent) return undefined;
+
   const key = signalKey(name, inbox.taken);
   const { payload, ...taken } = findRow(context, header, 'signal', key) as HistoryTables['signal'];
   putRow(context, task, 'signal', key, taken);
@@ -163,7 +177,10 @@ export function endDueWaits(context: ApplyContext): void {
   });
 }
 
-/** Ends the wait for the children in this workflow, if any. It has finished, or is null if deleted. */
+/**
+ * Ends the wait for the children in this workflow, if there is such a wait. `workflow` is the
+ * finished workflow, or null if it was deleted.
+ */
 export function endChildren(
   context: ApplyContext,
   workflowId: TaskId,
@@ -172,6 +189,7 @@ export function endChildren(
   const { histories, tasks, finishedSeq } = context.state;
   const wait = histories.findByWorkflow(workflowId);
   if (wait === undefined) return;
+
   const task = tasks.get(wait.taskId) as TaskEntry;
   if (workflow?.status.state === 'succeeded') {
     putRow(context, task, 'children', wait.name, { workflowId, finishedSeq });
@@ -193,8 +211,10 @@ function describeCause(context: ApplyContext, workflow: Task | null): string {
  */
 export function cancelHistory(context: ApplyContext, task: TaskEntry): TaskId[] {
   if (headerOf(task).isCancelled) return [];
+
   changeHeader(context, task, { isCancelled: true });
   deliver(context, task, { kind: 'cancel', name: '' });
+
   const waits = context.state.histories.listWaits(task.id).filter((wait) => !wait.nonCancellable);
   for (const wait of waits) if (wait.workflowId === null) endWait(context, task, wait, CANCELLED);
   return waits.flatMap(({ workflowId }) => workflowId ?? []);
@@ -205,6 +225,7 @@ export function parkWaits(context: ApplyContext, task: TaskEntry): void {
   const { histories } = context.state;
   const waits = histories.listWaits(task.id);
   if (waits.length === 0) return;
+
   for (const wait of waits) histories.removeWait(wait);
   const indexes = waits.map(({ index }) => index);
   putRow(context, task, 'parked', '', indexes);

@@ -32,10 +32,13 @@ import { append, deliver, endWait, isCancelled, openWait } from './waits.js';
 
 type Write = HistoryWrite<TaskTemplate>;
 
-/** When a task tries again that has found no room. */
+/** How long a task waits before it tries again, if the state had no room for its write. */
 const NO_ROOM_DELAY_MS = 5000;
 
-/** Stores a write of the task's current attempt. Returns null, also for a repeat, or why not. */
+/**
+ * Stores a write of the task's current attempt. Returns why the write was refused, or null if it
+ * was stored or is a repeat.
+ */
 export function writeHistory(
   context: ApplyContext,
   node: NodeEntry,
@@ -78,7 +81,11 @@ export function writeHistory(
   return refusal ? postpone(context, task) : null;
 }
 
-/** A victim may not have received its stop yet. It must not begin a step that cannot run again. */
+/**
+ * Releases a preempted attempt that wants to begin an at-most-once step, because its worker has not
+ * received the stop yet. Such a step could not run again after the stop. The rest of the write is
+ * stored.
+ */
 function releaseBeforeOnceStep(
   context: ApplyContext,
   node: NodeEntry,
@@ -121,10 +128,14 @@ function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): nu
   return fits ? bytes + (write.entries.length + newValues) * HISTORY_RECORD_BYTES : null;
 }
 
-/** The entries of a write are consecutive. The ends of waits that are over at once follow them. */
+/**
+ * The entries of a write must get consecutive indexes. So all entries are stored before any wait is
+ * opened, because a wait that is over at once appends an `end` entry.
+ */
 function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']): void {
   const first = headerOf(task).length;
   const records = entries.map((entry) => storeEntry(context, task, entry));
+
   for (const [offset, record] of records.entries()) {
     if (!isWait(record.entry.kind)) continue;
     const wait = openWait(context, task, first + offset, record);
@@ -145,9 +156,11 @@ function storeEntry(
   const end = children
     ? { workflowId: children.id }
     : delay !== undefined && { delay, until: at + delay };
+
   const isPostponed =
     kind === 'backoff' && (isDeclared === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
+
   const isMarked = isPostponed && hasRule(context.state, 'postponedStepsMarked');
   const record: EntryRecord = { entry, at, ...end, ...(isMarked && { isPostponed }) };
   append(context, task, record);
@@ -173,7 +186,10 @@ function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointVal
   });
 }
 
-/** Ends the attempt at no cost. The tasks that can make room may need its slot. */
+/**
+ * Ends the attempt without counting it, because the state is full. This frees its slot for the
+ * tasks that can make room.
+ */
 function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
   const reason = 'the state of the cluster is full';
   if (task.options.exclusive) abandonAttempt(context, task, 'postponed', reason);
@@ -195,14 +211,16 @@ export function suspend(
   const { state } = context;
   markInProgress(context, task);
   if (nextInputIndex !== undefined) continueAsNew(context, task, nextInputIndex);
+
   const waits = state.histories.listWaits(task.id);
   const isDue = waits.length === 0 || headerOf(task).length > length;
   changeTask(context, task, {
     begunPlace: Math.min(place, ++state.queuedSeq),
     suspension: { until: isDue ? state.nowMs : FOREVER },
   });
+
   const reason = waits.length === 0 ? 'its wait has ended' : `it waits for ${describeWaits(waits)}`;
-  // A run that has timed out in a step says so.
+  // If the run has timed out in a step, that error becomes the reason of the attempt.
   endAttempt(
     context,
     task,
@@ -210,12 +228,17 @@ export function suspend(
     (hasRule(state, 'suspensionKeepsError') && result.error) || reason,
     result,
   );
-  // From here on the task itself waits for the limit, where `explain` and the queue's figures show it.
+
+  // End the backoffs that are in line for a limit. From here on the task itself waits for that
+  // limit, so that `explain` and the queue's figures show the wait.
   for (const wait of state.histories.listWaits(task.id))
     if (wait.line) endWait(context, task, wait, {});
 }
 
-/** The task, if this attempt has suspended it, and the write is the one note that may still follow. */
+/**
+ * After an attempt has suspended its task, it may still write a single note, which resumes the
+ * task. Returns the task if this write is such a note, and otherwise null.
+ */
 export function findResumable(
   { tasks }: ClusterState,
   node: NodeEntry,
@@ -229,7 +252,10 @@ export function findResumable(
   return entries[0]?.kind === 'note' && entries.length + values.length === 1 ? task : null;
 }
 
-/** Stores that note, which makes the task due. Returns false for any other late write. */
+/**
+ * Stores a note that `findResumable` accepts, which makes the task due. Returns false for any other
+ * late write.
+ */
 export function resume(
   context: ApplyContext,
   node: NodeEntry,
@@ -238,6 +264,7 @@ export function resume(
 ): boolean {
   const task = findResumable(context.state, node, item, write);
   if (task === null || measureGrowth(context, task, write) === null) return false;
+
   changeHeader(context, task, { epoch: item.epoch, seq: write.seq });
   for (const { kind, name, payload = 'null' } of write.entries)
     deliver(context, task, { kind, name, payload });

@@ -27,17 +27,20 @@ import type { ApplyContext, ClusterState } from './state.js';
 import { countsTexts } from './usage.js';
 
 /*
- * The only code that creates, changes and removes unfinished tasks. It keeps up to date what follows
- * from a task: sizes, counts, shared options, deadlines, its revision and its record.
+ * The only code that creates, changes and removes unfinished tasks. It keeps up to date what
+ * follows from a task: sizes, counts, shared options, deadlines, its revision and its record.
  */
 
 type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
 
-/** Makes a new or restored task part of the state. The caller adds it to `tasks`, and enqueues it. */
+/**
+ * Makes a new or restored task part of the state. The caller adds it to `tasks`, and enqueues it.
+ */
 export function createEntry(state: ClusterState, task: FullTask): TaskEntry {
   const schedulingClass = joinClass(state.queues, task);
   const options = state.optionPool.acquire(task.options);
   const entry = new TaskEntry(task, schedulingClass, options, orDefaults(task.own));
+
   joinQueue(state.queues, entry);
   state.deadlines.update(entry);
   state.schedules.onAdded(entry);
@@ -48,7 +51,10 @@ export function createEntry(state: ClusterState, task: FullTask): TaskEntry {
   return entry;
 }
 
-/** Adds the sizes of a task to the sums, or subtracts them. `changeTask` counts a change of its status. */
+/**
+ * Adds the sizes of a task to the sums, or subtracts them. `changeTask` counts a change of its
+ * status.
+ */
 function countTask(state: ClusterState, task: TaskEntry, sign: 1 | -1): void {
   const { usage } = state;
   const droppable = droppableBytes(task);
@@ -82,14 +88,17 @@ export function changeTask(
   const bytesBefore = statusBytes(task.status);
   if (changes.history !== undefined)
     state.usage.payloadBytes += historyBytes(changes.history) - historyBytes(task.status.history);
+
   if (task.status === NEW_STATUS) (task as Writable<Task>).status = { ...NEW_STATUS };
   const status: Writable<TaskStatus> = Object.assign(task.status, changes);
   status.revision = index;
   addTaskBytes(state, task, statusBytes(status) - bytesBefore);
+
   state.tasks.markDirty(task);
   packBudget?.add(task);
   state.deadlines.update(task);
   updateRetrying(state, task);
+
   if (status.state === before) return;
   countStateChange(state, task, before);
   state.recorder.recordTask(task, before);
@@ -97,7 +106,9 @@ export function changeTask(
     state.graph.onChanged(task);
 }
 
-/** Changes the links of a task that has some. They do not change its size. */
+/**
+ * Changes the links of a task, which must have links. Such changes do not affect the task's size.
+ */
 export function changeLinks(context: ApplyContext, task: TaskEntry, changes: LinkState): void {
   const links = withLinkState(task.own.links as TaskLinks, changes);
   (task as Writable<Task>).own = { ...task.own, links };
@@ -118,6 +129,7 @@ export function changeOptions(
   const { state } = context;
   const { optionPool } = state;
   const { options, own } = withOptions(task, changes);
+
   countTask(state, task, -1);
   const previous = task.options;
   Object.assign(task, { options: optionPool.acquire(options), own: orDefaults(own) });
@@ -136,7 +148,9 @@ export function removeEntry({ state, removed }: ApplyContext, task: TaskEntry): 
   state.tasks.delete(task);
 }
 
-/** What an entry says of its task once the batch that finished it is over. */
+/**
+ * The shared statuses that replace an entry's own status after the batch that finished its task.
+ */
 const RELEASED: { readonly [State in FinishedState]: TaskStatus } = {
   succeeded: { ...NEW_STATUS, state: 'succeeded' },
   failed: { ...NEW_STATUS, state: 'failed' },
@@ -144,11 +158,13 @@ const RELEASED: { readonly [State in FinishedState]: TaskStatus } = {
 };
 
 /**
- * Ends a batch: the entries that it has removed keep only their state, unless `findTask` has returned
- * them. So do not keep what `tasks.get` returns beyond the next batch.
+ * Ends a batch by dropping the statuses of the entries that the batch has removed. Such an entry
+ * keeps only its final state, unless `findTask` has returned it. So do not keep the result of
+ * `tasks.get` beyond the next batch.
  *
  * PERF: the entry of a task that has waited is in V8's old generation. Until the next full
- * collection it would keep its status, attempts and result alive, and they would be copied there too.
+ * collection, the entry would keep its status, attempts and result alive, and those would be copied
+ * to the old generation too.
  */
 export function releaseStatuses({ state, removed }: ApplyContext): void {
   for (const task of removed)

@@ -13,8 +13,9 @@ import type { ClusterState } from './state.js';
 type Correction = { [Name in TimeOption]?: ClusterTime } & { readonly correctedMs: number };
 
 /**
- * The options with which a task keeps its dates after the corrections of the clock that it has
- * missed, or null if it needs none (docs/decisions/time.md).
+ * A task stores its dates as cluster times, so a correction of the clock must shift them: a task
+ * for 09:00 should still run at 09:00. Returns the changed options for all corrections that the
+ * task has missed, or null if it needs none (docs/decisions/time.md).
  */
 export function getCorrection(
   { clockSegments, nowMs }: ClusterState,
@@ -23,14 +24,16 @@ export function getCorrection(
   if (!hasDates(own)) return null;
   const correctedMs = getCorrectedMs(clockSegments);
   if (options.correctedMs === correctedMs) return null;
+
   const changes: Correction = { correctedMs };
   for (const name of TIME_OPTION_NAMES) {
-    // The start deadline of a scheduled run comes from a duration.
+    // The start deadline of a scheduled run comes from a duration, not a date, so it does not move.
     if (own[name] === 0 || (name === 'startDeadline' && options.scheduleId !== '')) continue;
     // A task that has been due stays due.
     if (name === 'runAt' && own.runAt <= (status.finishedAt ?? nowMs)) continue;
     changes[name] = Math.max(1, own[name] + options.correctedMs - correctedMs);
   }
+
   if (changes.runAt !== undefined && own.unique?.maxWait) {
     const latestAt = status.debouncedSince + own.unique.maxWait;
     // A start that `maxWait` has brought forward comes from a duration too.
@@ -40,7 +43,7 @@ export function getCorrection(
   return changes;
 }
 
-/** The task itself, or a copy with those options. */
+/** Returns a copy of the task with `getCorrection` applied, or the task itself if it needs none. */
 export function withCorrection(state: ClusterState, task: FullTask): FullTask;
 export function withCorrection(state: ClusterState, task: Task): Task;
 export function withCorrection(state: ClusterState, task: Task): Task {

@@ -35,15 +35,18 @@ export class Deadlines {
   /** Called when a task is added or changed. PERF: two comparisons if it has no deadline. */
   update(task: Task): void {
     if (task.own.startDeadline === 0 && task.own.deadline === 0) return;
+
     const { queuedSeq } = task;
     const next = task.status.finishedAt === null ? nextDeadline(task) : null;
     const existing = this.#byId.get(task.id);
     if (existing?.at === next?.at) return;
+
     if (existing !== undefined) this.#heap.remove(existing.heapIndex);
     if (next === null) {
       this.#byId.delete(task.id);
       return;
     }
+
     const due: DeadlineEntry = { at: next.at, queuedSeq, id: task.id, heapIndex: -1 };
     this.#byId.set(task.id, due);
     this.#heap.push(due);

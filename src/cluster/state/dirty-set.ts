@@ -22,14 +22,20 @@ export function markNodeRemoved({ dirty, recorder, queues }: ClusterState, node:
   queues.observer?.nodeChanged(node);
 }
 
-/** The size of the next write. Unfinished tasks are encoded then; finished ones already are. */
+/**
+ * The size of the next write. That write must still encode the unfinished tasks, while the finished
+ * tasks are already encoded.
+ */
 export const dirtyCount = ({ tasks, dirty, finished }: ClusterState) => ({
   unfinished: tasks.dirtyCount,
   finished: finished.dirtyCount,
   nodes: dirty.nodes.size,
 });
 
-/** The records that changed since the last write. `writeSeq` identifies it for markDurable. */
+/**
+ * The records that changed since the last write. `writeSeq` identifies the new write for
+ * markDurable.
+ */
 export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
   const changes = ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state));

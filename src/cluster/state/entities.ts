@@ -398,6 +398,7 @@ function singleton<Stored>({ key, flag, toStored, load }: Singleton<Stored>): En
     const stored = toStored(state);
     return { key, value: stored === null ? null : codec.encodeRecord(stored) };
   };
+
   return {
     range: onlyKey(key),
     takeDirty(state) {
@@ -436,6 +437,7 @@ function collection<Entity, Id extends string | number = string>(
     key: `${prefix}/${typeof id === 'number' ? codec.formatSeq(id) : id}`,
     value: entity === null ? null : codec.encodeRecord(toStored(entity)),
   });
+
   return {
     range: codec.rangeOf(prefix),
     decode,
@@ -465,15 +467,18 @@ function taskLoader(state: ClusterState): Loader {
   let submitted: Submission | undefined;
   const pending: TaskEntry[] = [];
   const placed: TaskEntry[] = [];
+
   const finishGroup = (): void => {
     for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq))
       enqueueUnlessBlocked(state, task);
   };
+
   return {
     add(record, key) {
       const next = codec.groupStart(codec.parsePackKey(key));
       if (next !== group) finishGroup();
       group = next;
+
       for (const stored of codec.decodePack(record)) {
         // Let the tasks of one batch share a single Submission object, as they did before.
         if (submitted?.revision !== stored.submitted.revision) submitted = stored.submitted;
@@ -520,12 +525,14 @@ export function adoptFinished(
   lookup: RecordLookup,
 ): void {
   Object.assign(state.finished, finished);
+
   const firsts = new Set<number>();
   for (const id of state.graph.targets.keys())
     finished.index.find(id, (first) => {
       firsts.add(first);
       return null;
     });
+
   for (const first of [...firsts].sort((a, b) => a - b)) {
     const record = lookup(codec.finishedKey(first));
     invariant(record !== undefined, 'an indexed pack has a record', first);
@@ -539,6 +546,7 @@ function attachToNode(state: ClusterState, task: TaskEntry): void {
     state.revoked.add(task);
     return;
   }
+
   const node = task.status.nodeId === null ? undefined : state.nodes.get(task.status.nodeId);
   invariant(
     node !== undefined,
@@ -546,6 +554,7 @@ function attachToNode(state: ClusterState, task: TaskEntry): void {
     task.id,
     task.status.nodeId,
   );
+
   node.assigned.set(task.id, task);
   if (task.options.preemptible) addTo(state.preemptible, task.options.priority, task);
   addUsage(node, task.schedulingClass, 1);

@@ -26,17 +26,17 @@ import type { StickyMap } from './sticky-map.js';
 /** Where a task waits. */
 interface Position {
   readonly schedulingClass: SchedulingClass;
-  /** Which list or heap holds the pending task. A `blocked` one is in none (unique-keys.ts). */
+  /** Which list or heap holds the pending task. A `blocked` task is in none (unique-keys.ts). */
   queued: 'no' | 'listed' | 'requeued' | 'grouped' | 'delayed' | 'quarantined' | 'blocked';
-  /** null if it has no group. */
+  /** null if the task has no group. */
   lane: Lane | null;
   heapIndex: number;
 }
 
 /**
  * A task linked into the state. Never stringify it: the links lead through the whole queue.
- * PERF: each field takes 8 MB in a backlog of a million. So the `listed` tasks of a scheduling class,
- * which are in no lane and no heap, share one Position.
+ * PERF: each field takes 8 MB in a backlog of a million. So the `listed` tasks of a scheduling
+ * class, which are in no lane and no heap, share one Position.
  */
 export class TaskEntry implements Task, Position {
   readonly id: Task['id'];
@@ -47,7 +47,7 @@ export class TaskEntry implements Task, Position {
   readonly status: Task['status'];
   readonly submitted: Task['submitted'];
   readonly queuedSeq: number;
-  /** Its neighbours in its priority queue or, if it has a group, among the group's tasks. */
+  /** The task's neighbours in its priority queue or, if it has a group, among the group's tasks. */
   previous: TaskEntry | null = null;
   next: TaskEntry | null = null;
   /** Private to TaskStore. */
@@ -109,17 +109,19 @@ export class TaskEntry implements Task, Position {
 
 /** What the tasks of a node use. */
 export interface NodeLoad {
-  /** Resources of its tasks. May exceed the capacity after a registration with less. */
+  /** The resources in use. They can exceed the capacity if the node registers again with less. */
   readonly used: { -readonly [Name in keyof Resources]: number };
-  /** Devices that those tasks use, by kind, without zeros. May exceed the node's spec, too. */
+  /** The devices in use, by kind, without zeros. They too can exceed what the node offers. */
   usedDevices: Map<string, number>;
   /** The writers of each volume, weighted as in fit.ts, without zeros. */
   usedVolumes: Map<string, number>;
-  /** How many of those tasks each handler has; null if the node limits no handler. */
+  /** How many of the node's tasks each handler has; null if the node limits no handler. */
   usedHandlers: Map<string, number> | null;
 }
 
-/** The room of a service's places on a node that none of its instances uses now. */
+/**
+ * Room on a node that belongs to a service's places, but that no instance of the service uses now.
+ */
 export interface KeptRoom {
   readonly serviceId: string;
   readonly room: Amounts;
@@ -128,17 +130,19 @@ export interface KeptRoom {
 }
 
 export interface NodeEntry extends Node, NodeLoad {
-  /** Sorted by service, or null if no room is kept. Each change replaces it (kept-room.ts). */
+  /**
+   * Sorted by service, or null if no room is kept. Each change replaces the array (kept-room.ts).
+   */
   kept: readonly KeptRoom[] | null;
-  /** `Services.applicationNodes` of its state, for the checks of fit.ts. */
+  /** A reference to the state's `Services.applicationNodes`, for the checks of fit.ts. */
   applicationNodes: ReadonlyMap<string, NodeId | null>;
-  /** `Secrets.available` of its state, likewise. */
+  /** A reference to the state's `Secrets.available`, for the checks of fit.ts. */
   availableSecrets: ReadonlySet<string>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
   /** The names of the volumes that its worker has declared, and that the state has on this node. */
   readyVolumes: readonly string[];
-  /** Its state in its last entry of the event log (event-recorder.ts); null if it has none. */
+  /** The node's state in its last event (event-recorder.ts), or null if it has no event yet. */
   recordedState: NodeState | null;
 }
 
@@ -175,7 +179,7 @@ export interface Queues {
   readonly dirtyGroups: Map<string, GroupRecord | null>;
   readonly dirtyHalts: Map<TaskId, Halt | null>;
   readonly halts: Map<TaskId, HaltEntry>;
-  /** The tasks that no purge takes, each with the number of halts that need it. */
+  /** The tasks that must not be purged, each with the number of halts that need it. */
   readonly keptByHalts: Map<TaskId, number>;
   readonly classes: StickyMap<string, SchedulingClass>;
   /** The scheduling class of the last submitted task. PERF: the next one usually has the same. */
@@ -201,7 +205,10 @@ export interface Queues {
  * not read the state.
  */
 export interface PlacementObserver {
-  /** When a waiting task next stops keeping its last attempt from a node; Infinity if none does. */
+  /**
+   * A task may keep its last attempt away from a failing node for some time. This is when the next
+   * such exclusion ends, or Infinity if there is none.
+   */
   readonly exclusionEndsAt: ClusterTime;
   classChanged(schedulingClass: SchedulingClass): void;
   nodeChanged(node: NodeEntry): void;
@@ -216,7 +223,7 @@ export interface PlacementObserver {
 /** What queues and groups have in common. */
 interface LimitedEntry {
   readonly name: string;
-  /** Its attempts that are on nodes. */
+  /** How many attempts of the queue or group are on nodes. */
   active: number;
   bucket: RateBucket | null;
   /** No task starts before this time; 0 if it is not postponed. */
@@ -234,13 +241,16 @@ export interface QueueEntry extends LimitedEntry {
   countedSince: ClusterTime | null;
   /** The slots of its active attempts. */
   slots: number;
-  /** `Queues.turn` at its last start. The lowest goes first. */
+  /** The value of `Queues.turn` when the queue last started a task. The lowest turn goes first. */
   turn: number;
-  /** For its groups: the turn of the last start, and the turn that one without due tasks gets. */
+  /**
+   * The round robin of the queue's groups. `turn` is the turn of the last start. `newTurn` is the
+   * turn that a group gets when a task becomes due after the group had none.
+   */
   readonly round: { turn: number; newTurn: number; busyGroups: number };
   /** Tasks without a group take their turns as one group. */
   readonly ungrouped: GroupTurn;
-  /** The halts of each group that has some, in the group's order. They outlast its GroupEntry. */
+  /** The halts of each halted group, in the group's order. Halts outlast the group's GroupEntry. */
   readonly halts: Map<string, Heap<HaltEntry>>;
   /**
    * `scheduled`, `backoff` and `suspended` are part of `pending`. `retryBackoff` is the part of
@@ -267,7 +277,7 @@ export interface GroupTurn {
   turn: number;
   /** The number of its tasks that wait only for a node or a limit. */
   due: number;
-  /** Whether it has had due tasks ever since a start. */
+  /** Whether the group has started a task, and has had due tasks ever since. */
   isBusy: boolean;
 }
 
@@ -276,11 +286,14 @@ export interface GroupEntry extends LimitedEntry, GroupTurn {
   /** The list of its unfinished tasks, in order of `groupSeqOf`. */
   first: TaskEntry | null;
   last: TaskEntry | null;
-  /** The listed task that last returned to its old place. PERF: the next one belongs near it. */
+  /**
+   * The task that a retry last returned to its old place in the list. PERF: the next retried task
+   * usually belongs nearby, so the search starts here.
+   */
   returned: TaskEntry | null;
   readonly lanes: Map<SchedulingClass, Lane>;
   touched: boolean;
-  /** The heap that holds it, if any. */
+  /** The heap of timers that holds this group, if any. */
   timers: Heap<GroupEntry> | null;
 }
 
@@ -321,7 +334,9 @@ export interface SchedulingClass extends Requirements {
   readonly key: string;
   /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
   readonly queue: string;
-  /** Where its tasks wait. Only for jobs is that the queue named `queue`. */
+  /**
+   * The queue in which the tasks wait. For jobs it is named `queue`, and otherwise it is internal.
+   */
   readonly queueEntry: QueueEntry;
   /** The lanes whose group may start a task. */
   readonly openLanes: Heap<Lane>;
@@ -331,7 +346,9 @@ export interface SchedulingClass extends Requirements {
   tasks: number;
   /** The number of due tasks in `priorityQueues` and lanes, even if a limit holds them back. */
   placeable: number;
-  /** The highest priority first. A priority queue is empty only if it is the only one. */
+  /**
+   * The highest priority comes first. An empty priority queue is kept only if there is no other.
+   */
   readonly priorityQueues: PriorityQueue[];
   /** Private to TaskEntry. */
   listedPosition: Position | null;

@@ -12,7 +12,10 @@ export interface Retention {
   readonly maxBytes: number;
 }
 
-/** A pack ends with the revision that fills it. PERF: large, as it holds each task id only once. */
+/**
+ * A pack that reaches this size is closed at the end of the current revision. PERF: packs are
+ * large, because a pack stores each task id only once.
+ */
 const PACK_BYTES = 128 << 10;
 /** A write closes the open pack once it has this size. A smaller pack is rewritten as it grows. */
 const SMALL_BYTES = 4 << 10;
@@ -26,7 +29,7 @@ interface SharedPack {
 
 interface UnflushedPack {
   readonly bytes: Uint8Array;
-  /** The write that wrote it; 0 if none has. */
+  /** The number of the write that has taken this pack, or 0 if no write has. */
   writeSeq: number;
 }
 
@@ -125,9 +128,9 @@ export class EventLog {
   }
 
   /**
-   * The events of the open pack, or of the one before it if somebody read that while it was open;
-   * else null. PERF: all readers get the same objects, so they can cache what they derive from
-   * them.
+   * The decoded events of the open pack, or of the previous pack if somebody read that pack while
+   * it was open. Returns null for any other pack. PERF: all readers get the same objects, so they
+   * can cache what they derive from the events.
    */
   shared(number: number): readonly Event[] | null {
     if (number !== this.#open)
@@ -146,11 +149,13 @@ export class EventLog {
   purge(nowMs: ClusterTime, lookup: RecordLookup): void {
     if (!this.#checkRetention) return;
     this.#checkRetention = false;
+
     // The oldest pack ends where the next one begins.
     while (this.#first + 1 < this.#open) {
       const next = readEventPackHeader(this.pack(this.#first + 1, lookup) as Uint8Array);
       if (this.#bytes <= this.#retention.maxBytes && next.at + this.#retention.ageMs > nowMs)
         return;
+
       this.#bytes -= (this.pack(this.#first, lookup) as Uint8Array).length;
       this.#begin = next.end;
       this.#unflushed.delete(this.#first);
@@ -164,6 +169,7 @@ export class EventLog {
     for (const number of this.#dropped)
       taken.push({ key: eventPackKey(this.#prefix, number), value: null });
     this.#dropped = [];
+
     const { writer } = this;
     if (writer.length >= SMALL_BYTES) this.#close();
     for (const [number, pack] of this.#unflushed) {
@@ -171,6 +177,7 @@ export class EventLog {
       pack.writeSeq = writeSeq;
       taken.push({ key: eventPackKey(this.#prefix, number), value: pack.bytes });
     }
+
     if (writer.length > this.#takenBytes)
       taken.push({
         key: eventPackKey(this.#prefix, this.#open),
@@ -204,6 +211,7 @@ export class EventLog {
     if (this.#openShared !== null) this.#readNew(this.#openShared);
     this.#previousShared = this.#openShared;
     this.#openShared = null;
+
     const bytes = new Uint8Array(this.writer.written);
     this.#unflushed.set(this.#open++, { bytes, writeSeq: 0 });
     this.#bytes += bytes.length;

@@ -23,8 +23,8 @@ export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBy
 const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
 /**
- * The event log: who did what to which task, node or other entity. It is told of each
- * new state by change-task.ts and dirty-set.ts, so new commands need no code here. The log is stored with
+ * The event log: who did what to which task, node or other entity. change-task.ts and dirty-set.ts
+ * report each new state to the recorder, so new commands need no code here. The log is stored with
  * the state, but no outcome depends on it.
  */
 export class EventRecorder {
@@ -65,7 +65,9 @@ export class EventRecorder {
     this.users.purge(at, lookup);
   }
 
-  /** Attributes the following events to this command, and to `defaultActor` if it names no actor. */
+  /**
+   * Attributes the following events to this command, and to `defaultActor` if it names no actor.
+   */
   beginCommand(command: Command, defaultActor: string | null = null): void {
     this.#command = command;
     this.#actor = command.actor ?? defaultActor;
@@ -76,12 +78,13 @@ export class EventRecorder {
     if (this.#lastCommand !== this.#command) this.record(kind, id, null, null);
   }
 
-  /** `before` is null for a new task. Without it, the task has changed but kept its state. */
+  /** `before` is null for a new task. Omit `before` if the task has changed but kept its state. */
   recordTask(task: TaskEntry, before: TaskState | null = task.status.state): void {
     const { schedulingClass } = task;
     const { state } = task.status;
     // What a worker reports is an event only if it changes the state.
     if (before === state && this.#command?.type === 'report') return;
+
     this.#begin();
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
@@ -89,6 +92,7 @@ export class EventRecorder {
     const seq = task.status.inheritsSeq ? -1 : task.queuedSeq;
     const queue = task.own.links === null ? schedulingClass.queue : getEventQueues(task);
     const kind = EVENT_KINDS[task.options.kind];
+
     this.all.writer.task(kind, task.id, seq, handler, queue, node, before, state);
     if (this.#byUser)
       this.users.writer.task(kind, task.id, seq, handler, queue, node, before, state);
@@ -149,6 +153,7 @@ export class EventRecorder {
         command === null ? DEADLINE : command.type === 'note' ? command.action : command.type;
       this.#byUser = command?.actor !== undefined && isUserActor(command.actor);
     }
+
     const index = this.#index++;
     this.#writeHead(this.all, index);
     if (this.#byUser) this.#writeHead(this.users, index);

@@ -77,6 +77,7 @@ class Shard {
         if (this.#hashes[slot] === hash && first > newest && first < before) newest = first;
       }
       if (newest === 0) return null;
+
       const found = search(newest);
       if (found !== null) return found;
       before = newest;

@@ -34,7 +34,7 @@ export interface Tombstone {
 /** A pack of finished tasks in memory. Its tasks stay encoded. */
 export class FinishedPack {
   readonly header: FinishedHeader;
-  /** The write that makes its content durable; Infinity until it is taken. */
+  /** The write that makes the pack's content durable, or Infinity until a write takes the pack. */
   writeSeq = Number.POSITIVE_INFINITY;
   /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
   #bytes: Buffer;
@@ -86,7 +86,7 @@ export class FinishedPack {
     return this.#hasMark;
   }
 
-  /** The same for one slot, whatever its neighbours hold. */
+  /** Like `hasPayloads`, for a single slot. The result does not depend on the other slots. */
   mayHavePayloads(offset: number): boolean {
     if (!this.hasPayloads) return false;
     const start = this.#findLineStart(offset);
@@ -101,8 +101,10 @@ export class FinishedPack {
       const needed = this.#length + Buffer.byteLength(line);
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
+
     this.#hasMark = null;
     this.#length += this.#bytes.write(line, this.#length);
+
     if (task.own.links?.parent ?? task.own.links?.owner) header.members.push(header.ids.length);
     header.ids.push(task.id);
     header.states.push(task.status.state as FinishedState);
@@ -111,6 +113,7 @@ export class FinishedPack {
     header.finishedAt.push(task.status.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
     addHashes(header.hashes, task);
+
     // PERF: trim the buffer of a full pack, which stays in memory until it is written. V8 runs a
     // major collection for each 64 MiB of long-lived buffers.
     if (this.full && this.#length < PACK_BYTES) this.#bytes = Buffer.from(this.lines);
@@ -122,7 +125,10 @@ export class FinishedPack {
     return decodeTask(this.#bytes, start, this.#findLineEnd(start));
   }
 
-  /** By offset, with null for the slots that hold no task, or one that is not in state `only`. */
+  /**
+   * The tasks by offset. A slot gives null if it has no task, or if its task is not in state
+   * `only`.
+   */
   getTasks(only: TaskState | null = null): (FullTask | null)[] {
     let start = 0;
     let line = 0;
@@ -150,6 +156,7 @@ export class FinishedPack {
       if (state === 'empty') header.ids[offset] = '' as TaskId;
     }
     if (header.states.every((state) => state === 'empty')) return;
+
     if (!header.states.some((state) => holdsTask(state) || state === 'retried'))
       header.hashes.length = 0;
     const lines = this.#splitLines();

@@ -111,7 +111,7 @@ export class Slot {
     return this.state === 'deleted';
   }
 
-  /** Whether its task is or was a member of a workflow, or stands for children. */
+  /** Whether the task is or was a member of a workflow, or is the workflow of a task's children. */
   get isMember(): boolean {
     return this.#pack.header.members.includes(this.#offset);
   }
@@ -126,7 +126,10 @@ export class Slot {
     return this.#pack.getTask(this.#offset);
   }
 
-  /** Replaces all these slots at once. Several must come from one call of `listSlots`. */
+  /**
+   * Replaces these slots at once. If there are several, they must come from one call of
+   * `listSlots`.
+   */
   static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
     const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
     for (const [slot, tombstone] of tombstones)
@@ -146,6 +149,7 @@ export function listSlots(
   for (let next: number | undefined = upTo > 0 ? 1 : seqs[0]; next !== undefined; ) {
     const head = findHead(finished, next, 1);
     if (head === null) break;
+
     const { first, last } = head;
     const pack = readPack(finished, first, lookup);
     for (let seq = first; seq <= last; seq++)
@@ -180,6 +184,7 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
     finished.open = FinishedPack.create(task.status.finishedSeq);
     markPack(finished, finished.open);
   }
+
   const { open, heads } = finished;
   const { header } = open;
   const offset = header.ids.length;
@@ -188,6 +193,7 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
   if (offset > 0) addToSummary(heads.at(-1) as PackSummary, header, offset);
   else heads.push(toPackSummary(header));
   finished.headBytes += headBytes(heads.at(-1) as PackSummary);
+
   finished.dirtyCount++;
   if (open.full) {
     finished.addedBytes += open.lines.length;
@@ -205,13 +211,16 @@ function replaceSlots(
   const { header } = pack;
   const index = findHeadIndex(finished, header.first);
   finished.headBytes -= headBytes(finished.heads[index] as PackSummary);
+
   for (const offset of tombstones.keys()) countSlot(finished, header, offset, -1);
   pack.replace(tombstones);
   for (const offset of tombstones.keys()) countSlot(finished, header, offset, 1);
+
   const head = toPackSummary(header);
   finished.headBytes += headBytes(head);
   if (pack !== finished.open) sealSummary(head);
   finished.heads[index] = head;
+
   if (head.groups.length > 0) markPack(finished, pack);
   else deletePack(finished, pack);
 }
@@ -230,6 +239,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
   finished.unflushed.delete(first);
   if (first > finished.writtenSeq) finished.dirty.delete(first);
   else finished.dirty.set(first, null);
+
   if (++finished.emptyHeads * 8 <= finished.heads.length) return;
   finished.heads = finished.heads.filter(({ groups }) => groups.length > 0);
   finished.emptyHeads = 0;
@@ -244,10 +254,12 @@ function countSlot(
 ): void {
   const state = states[offset] as SlotState;
   if (state === 'empty' || state === 'retried') return;
+
   const id = ids[offset] as TaskId;
   if (sign === 1) index.add(id, first);
   else invariant(index.remove(id, first), 'a finished task is in the index', id, first);
   if (state === 'deleted') return;
+
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);
   const byQueue = kind === 'job' ? ofJobs : internal;
@@ -343,12 +355,14 @@ export function readPack(
 ): FinishedPack {
   const pack = finished.unflushed.get(first) ?? cache?.get(first);
   if (pack !== undefined) return pack;
+
   const record = lookup(finishedKey(first));
   invariant(
     record !== undefined,
     'a pack of finished tasks has a record: its first finishedSeq',
     first,
   );
+
   const decoded = FinishedPack.decode(record);
   if (cache?.size === MAX_CACHED_PACKS) cache.clear();
   cache?.set(first, decoded);
@@ -363,6 +377,7 @@ export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordC
     changes.push({ key: finishedKey(first), value: pack?.encode() ?? null });
     finished.writtenSeq = Math.max(finished.writtenSeq, first);
   }
+
   finished.dirty.clear();
   finished.dirtyCount = 0;
   finished.addedBytes = 0;

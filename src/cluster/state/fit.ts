@@ -27,7 +27,9 @@ export function getLabel({ id, labels }: Labelled, label: string): string | unde
   return Object.hasOwn(labels, label) ? labels[label] : undefined;
 }
 
-/** Whether a node satisfies a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
+/**
+ * Whether a node satisfies a constraint. A missing label is in no set: `in` fails, `notIn` holds.
+ */
 export function satisfies(node: Labelled, { label, operator, values }: Constraint): boolean {
   const value = getLabel(node, label);
   const has = value !== undefined;
@@ -61,10 +63,10 @@ export function countDevices(
   );
 }
 
-/** PERF: shared by loads until they count a device. Never changed. */
+/** PERF: all loads share this empty map until they count a device or volume. Never change it. */
 const NO_COUNTS = new Map<string, number>();
 
-/** PERF: for a given node, it counts handlers only if the node limits them. */
+/** PERF: if `node` is given, the load counts handlers only if that node limits them. */
 export const createLoad = (node?: NodeEntry): NodeLoad => ({
   used: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
   usedDevices: NO_COUNTS,
@@ -79,9 +81,11 @@ export function addUsage(load: NodeLoad, task: Requirements, sign: 1 | -1): void
   const { resources, devices } = task.options;
   const { run } = task;
   const { used, usedHandlers } = load;
+
   used.cpuMillis += sign * resources.cpuMillis;
   used.memoryMiB += sign * resources.memoryMiB;
   used.slots += sign * resources.slots;
+
   if (devices !== NO_DEVICES) addDevices(writableDevices(load), devices, sign);
   if (task.options.volumes.length > 0) addWriters(load, task.options.volumes, sign);
   if (usedHandlers !== null && run.type === 'handler')
@@ -122,7 +126,7 @@ export function addExcess(load: NodeLoad, other: NodeLoad): void {
   });
 }
 
-/** A copy of the node's load, or of the one that a plan has given it. */
+/** A copy of the node's current load, or of the load that a plan has given the node. */
 export function copyLoad(node: NodeEntry, planned: NodeLoad = node): NodeLoad {
   const load = createLoad(node);
   addLoad(load, planned);
@@ -157,7 +161,7 @@ function writableVolumes(load: NodeLoad): Map<string, number> {
   return load.usedVolumes;
 }
 
-/** A writer that shares a volume counts 1, and one that does not fills it. */
+/** The capacity of a volume. A writer that shares the volume uses 1, and a sole writer uses all. */
 const SOLE_WRITER = 2 ** 24;
 const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : SOLE_WRITER);
 
@@ -187,7 +191,7 @@ export function addDevices(counts: Map<string, number>, devices: DeviceCounts, s
   }
 }
 
-/** Whether the worker can run this. One that declared no capabilities runs everything. */
+/** Whether the worker can run this. A worker that declared no capabilities runs everything. */
 function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   if (run.type === 'workflow') return false;
   if (capabilities === null) return true;
@@ -244,7 +248,7 @@ export function isHandlerBusy(
 /** A request of 0 fits even an overcommitted node. */
 const exceeds = (needed: number, free: number): boolean => needed > 0 && needed > free;
 
-/** What one such task uses. */
+/** What a single task with these requirements uses. */
 export function toAmounts({ options: { resources, devices, volumes } }: Requirements): Amounts {
   const amounts: Record<string, number> = {};
   for (const [key, amount] of Object.entries(resources)) if (amount > 0) amounts[key] = amount;
@@ -253,7 +257,7 @@ export function toAmounts({ options: { resources, devices, volumes } }: Requirem
   return amounts;
 }
 
-/** How much the node has of one key of Amounts. */
+/** The node's capacity for one key of Amounts, such as `memoryMiB`. */
 export function getCapacity(node: NodeEntry, key: string): number {
   if (key.startsWith(DEVICE_PREFIX)) return countDevices(node, key.slice(DEVICE_PREFIX.length));
   return key.startsWith(VOLUME_PREFIX) ? SOLE_WRITER : node.capacity[key as keyof Resources];
@@ -265,7 +269,7 @@ export function getUsed({ used, usedDevices, usedVolumes }: NodeLoad, key: strin
   return used[key as keyof Resources];
 }
 
-/** How much of one key the node keeps for all services but one. */
+/** How much of a resource (`key`) the node keeps for all services other than `except`. */
 export const sumKept = (
   { kept }: NodeEntry,
   key: string,
@@ -276,9 +280,14 @@ export const sumKept = (
   0;
 
 /**
- * How much of one key a task that needs `amount` must leave for replicas. One that has its room
- * leaves nothing, and one that waits for its room leaves what others have. Any other task also
- * leaves what they wait for. So two places never block each other.
+ * How much of a resource (`key`) a task that needs `amount` must leave free for the replicas of
+ * other services:
+ *
+ * - An instance whose own kept room is already free leaves nothing.
+ * - An instance that still waits for its room leaves the room that other services already have.
+ * - Any other task also leaves the room that services are still waiting for.
+ *
+ * This way, two places never block each other.
  */
 export function getKeptFrom(
   node: NodeEntry,
@@ -292,14 +301,14 @@ export function getKeptFrom(
   return sumKept(node, key, amount <= (own?.room[key] ?? 0) ? 'free' : 'room', serviceId);
 }
 
-/** The keys of which the node has enough free for the task, but keeps too much for replicas. */
+/** The resources that the task lacks only because the node keeps them for replicas. */
 export const listKeptKeys = (node: NodeEntry, task: Requirements, load: NodeLoad): string[] =>
   Object.entries(toAmounts(task)).flatMap(([key, amount]) => {
     const left = getCapacity(node, key) - getUsed(load, key) - amount;
     return left >= 0 && left < getKeptFrom(node, task, key, amount) ? key : [];
   });
 
-/** Whether the task is an instance, and the node keeps all that it needs for its service. */
+/** Whether the task is an instance that fits into the room which the node keeps for its service. */
 export function hasKeptRoom({ kept }: NodeEntry, task: Requirements): boolean {
   const own = kept?.find(({ serviceId }) => serviceId === task.options.serviceId);
   if (own === undefined || task.options.kind !== 'instance') return false;
@@ -324,8 +333,11 @@ export const listUnsetSecrets = (node: NodeEntry, { options }: Requirements): st
 interface NodeCheck {
   readonly code: string;
   /**
-   * What it depends on. spec: only id, labels, capabilities, secrets and volumes. load: the tasks on the
-   * node. state: anything else about the node.
+   * What the check depends on:
+   *
+   * - spec: Only the node's id, labels, capabilities, secrets and volumes.
+   * - load: The tasks on the node.
+   * - state: Anything else about the node.
    */
   readonly kind: 'spec' | 'state' | 'load';
   fails(node: NodeEntry, requirements: Requirements, load: NodeLoad): boolean;
@@ -333,8 +345,8 @@ interface NodeCheck {
 
 /**
  * Everything that keeps tasks with given requirements off a node. Planning, `assign` and `explain`
- * all use this list; scheduler/explain/filters.ts has the texts. A check that fails must also fail for more
- * CPU or memory, because the scheduler rules out many requests by their minimum.
+ * all use this list; scheduler/explain/filters.ts has the texts. A check that fails must also fail
+ * for more CPU or memory, because the scheduler rules out many requests by their minimum.
  */
 export const NODE_CHECKS = [
   { code: 'nodeNotReady', kind: 'state', fails: (node) => node.state !== 'ready' },
@@ -446,7 +458,10 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
     ({ kind, fails }: NodeCheck) => kind !== 'spec' || !fails(node, requirements, NO_LOAD),
   );
 
-/** A node that has only lost a secret or its container engine keeps its instances and ports. */
+/**
+ * Whether a service's instances belong on this node. This is weaker than `isSuitable`, so that a
+ * node that has only lost a secret or its container engine keeps its instances and ports.
+ */
 export const matches = (node: NodeEntry, needed: Requirements): boolean =>
   !isOffApplicationNode(node, needed) &&
   satisfiesAll(node, needed.options.constraints) &&
@@ -458,7 +473,7 @@ export function findJob({ assigned }: NodeEntry): TaskEntry | null {
   return null;
 }
 
-/** The job that must be the only one on the node at this cluster time, or null. */
+/** The quarantined job that must run alone on the node at this cluster time, or null. */
 export function findQuarantinedTask(node: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   const job = findJob(node);
   return job !== null && job.status.quarantinedUntil > nowMs ? job : null;

@@ -243,6 +243,7 @@ export class TaskGraph {
   onChanged(task: Task, findEnded: FindEnded = null): void {
     const node = this.nodes.get(task.id) as GraphNode;
     this.#read(node, task, findEnded);
+
     const { parent } = node;
     if (parent === null) return;
     if (hasPlaces(parent)) this.#queueForPlace(parent, node);
@@ -268,10 +269,12 @@ export class TaskGraph {
   /** The array that will create a task with this id, or null. */
   findReservation(id: string): WorkflowEntry | null {
     if (this.reservedBytes === 0) return null;
+
     const colon = id.lastIndexOf(':');
     const entry = colon < 0 ? undefined : this.workflows.get(id.slice(0, colon) as TaskId);
     const array = entry?.spec?.array;
     if (entry === undefined || array === undefined) return null;
+
     const index = Number.parseInt(id.slice(colon + 1), 10);
     const isUnexpanded = index > array.to - entry.record.unexpanded && index <= array.to;
     return isUnexpanded && String(index) === id.slice(colon + 1) ? entry : null;
@@ -322,10 +325,12 @@ export class TaskGraph {
     const { record } = entry;
     const node = entry.node as GraphNode;
     const { stop, retry } = record;
+
     this.#reserve(entry, -1);
     Object.assign(record, changes);
     this.#reserve(entry, 1);
     this.dirty.set(record.id, record);
+
     if (record.stop !== stop || (retry !== null && record.retry === null))
       for (const member of entry.members) this.refresh(member);
     this.refresh(node);
@@ -341,15 +346,18 @@ export class TaskGraph {
     const links = task.own.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
     const workflow = task.options.kind === 'workflow' ? this.workflows.get(id) : undefined;
+
     const node = createNode(id, task.queuedSeq, false);
     node.parent = parent ?? null;
     node.workflow = workflow ?? null;
     node.retriedSeq = links.retriedSeq ?? 0;
     node.graceUntil = task.status.retriedAt + RETRY_GRACE_MS;
     this.nodes.set(id, node);
+
     for (const each of links.dependsOn)
       this.#addDependency(node, dependencyId(each), conditionOf(each), findEnded);
     this.#read(node, task, findEnded);
+
     if (workflow !== undefined) {
       workflow.node = node;
       workflow.spec = links.workflow as WorkflowSpec;
@@ -358,6 +366,7 @@ export class TaskGraph {
       workflow.queue = queueOf(task);
       this.#reserve(workflow, 1);
     }
+
     if (parent === undefined) return;
     parent.members.add(node);
     if (parent.node !== null && parent.members.size === 1) this.refresh(parent.node);
@@ -382,8 +391,10 @@ export class TaskGraph {
   onRetried(task: Task): void {
     this.setEnd(task.id, null);
     this.removeEarlyEnd(task.id);
+
     const parent = this.workflows.get(task.own.links?.parent as TaskId);
     if (parent === undefined) return;
+
     const { record } = parent;
     const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]--;
@@ -415,10 +426,12 @@ export class TaskGraph {
   removeEarlyEnd(id: TaskId): void {
     const node = this.earlyEnds.get(id);
     if (node === undefined) return;
+
     this.#detach(node);
     this.earlyEnds.delete(id);
     this.dirtyEarlyEnds.set(id, null);
     this.earlyEndBytes -= earlyEndBytes(node.edges.length);
+
     const target = this.targets.get(id);
     if (target?.end != null) this.#changeEnd(target, { ...target.end, isEarly: false });
   }
@@ -431,11 +444,13 @@ export class TaskGraph {
     const workAt = this.#getWorkAt(node);
     if (workAt !== node.workAt) this.setWorkAt(node, workAt);
     if (node.isEarlyEnd) return;
+
     if (workflow === null) {
       if (!node.isUnsettled) this.unsettled.push(node);
       node.isUnsettled = true;
       return;
     }
+
     const isOpen = !(node.waitsForKey || node.lacksKey || mustWait(node));
     if (isOpen === workflow.isOpen) return;
     workflow.isOpen = isOpen;
@@ -480,6 +495,7 @@ export class TaskGraph {
     node.isActive = isActive;
     node.lacksKey = lacksKey;
     node.delayedUntil = isDelayed ? dueAt(task) : NEVER;
+
     if (node.joined?.target.id === joined) return;
     if (node.joined !== null) this.#removeEdge(node.joined);
     node.joined = joined === undefined ? null : this.#addEdge(node, joined, 'finished', findEnded);
@@ -500,6 +516,7 @@ export class TaskGraph {
       target = { id, edges: new Set(), end: ended && this.#toEnd(ended) };
       this.targets.set(id, target);
     }
+
     const edge: Edge = { node, target, on };
     target.edges.add(edge);
     return edge;
@@ -536,22 +553,26 @@ export class TaskGraph {
     const { id } = task;
     const node = this.nodes.get(id) as GraphNode;
     if (node.open > 0) this.addEarlyEnd(toEarlyEnd(node, node.edges.filter(isOpenEdge)));
+
     this.nodes.delete(id);
     this.#detach(node);
     if (node.workflow !== null) {
       this.workflows.delete(id);
       this.dirty.set(id, null);
     }
+
     const { parent } = node;
     if (parent === null) return;
     parent.members.delete(node);
     if (node.isActive) parent.active--;
     if (hasPlaces(parent)) this.#queueForPlace(parent, node);
+
     const { record } = parent;
     const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]++;
     if (hasRun) record.ran++;
     if (isAllowed) record.allowed++;
+
     const failures = record.failed - record.allowed;
     const isFailure = outcome === 'failed' && !isAllowed;
     const isCause = isFailure
@@ -559,6 +580,7 @@ export class TaskGraph {
       : outcome === 'cancelled' && failures === 0 && record.causedBy === null;
     if (isCause) record.causedBy = cause;
     this.update(parent, { lastFinishedAt: task.status.finishedAt as ClusterTime });
+
     if (
       isFailure &&
       (hasRun || hasOwnEnding(task)) &&
@@ -580,12 +602,14 @@ export class TaskGraph {
     waiting.delete(node.waitingIndex);
     admitted.delete(node.admittedIndex);
     if (members.has(node) && !node.isActive && node.delayedUntil === NEVER) waiting.push(node);
+
     const free = (entry.spec?.array?.maxParallel as number) - entry.active;
     const move = (from: Heap<GraphNode>, to: Heap<GraphNode>): void => {
       const moved = from.remove() as GraphNode;
       to.push(moved);
       this.refresh(moved);
     };
+
     while (waiting.first !== undefined && admitted.items.length < free) move(waiting, admitted);
     while (waiting.first && admitted.first && olderFirst(waiting.first, admitted.first)) {
       move(waiting, admitted);

@@ -23,14 +23,17 @@ export function describeWork(requirements: Requirements): string {
 export const findRate = ({ failureRates }: NodeEntry, work: string): FailureRate | undefined =>
   failureRates.find((rate) => rate.work === work);
 
-/** Whether a verdict on the rate holds for the task. Mixed work is what failed here last time. */
+/**
+ * Whether a verdict on this rate applies to the task. The mixed rate covers a kind of work only if
+ * that work has not succeeded on the node since it last failed there.
+ */
 export const isOfWork = (node: NodeEntry, { work }: FailureRate, task: Requirements): boolean =>
   isJob(task.options) &&
   (work === MIXED_WORK
     ? findRate(node, describeWork(task))?.likelihood === 1
     : work === describeWork(task));
 
-/** The rate by which the node is an outlier for such tasks, if it is one. */
+/** The rate that makes the node an outlier for such tasks, or undefined if it is not an outlier. */
 export function findOutlier(node: NodeEntry, task: Requirements): FailureRate | undefined {
   if (node.failureRates.length === 0 || !isJob(task.options)) return undefined;
   const own = findRate(node, describeWork(task));
@@ -70,8 +73,9 @@ export const failedShare = (rate: FailureRate | undefined): number =>
 export const failsMost = (rate: FailureRate): boolean => failedShare(rate) > 0.5;
 
 /**
- * The share without those of the `running` attempts that may yet fail, if a success takes `ranMs`.
- * Otherwise late failures would make a busy node look better than a slowed one.
+ * The share of failures, leaving out those of the `running` attempts that may still fail. `ranMs`
+ * is how long a success takes. If attempts fail late, `failedShare` would make a busy node, with
+ * many undecided attempts, look better than a slowed node.
  */
 export function expectedShare(
   rate: FailureRate | undefined,
@@ -83,7 +87,10 @@ export function expectedShare(
   return Math.min(1, rate.failures / Math.max(rate.starts / 2, rate.starts - undecided));
 }
 
-/** The failures beyond those that the peers would have had, in units of what chance explains. */
+/**
+ * How many more failures the node has had than its peers would have had with as many starts. The
+ * result is divided by the margin that chance can explain, so a value above 1 is significant.
+ */
 export function getExcess(rate: FailureRate): number {
   const { starts, peerShare } = rate;
   const deviation = Math.sqrt(starts * peerShare * (1 - peerShare));
@@ -110,9 +117,12 @@ export function getPauseMs(rate: FailureRate): number {
   const share = failedShare(rate);
   const cube = share * share * share;
   const faultMs = rate.lastFailedAt - rate.slowedAt;
-  // A failure on a degraded node costs no attempt, so without a pause it would be repeated for ever.
+
+  // The pauses of a degraded node never end this way. A failure there costs no attempt, so without
+  // a pause it would be repeated forever.
   const isOver = faultMs > MAX_UNPROVEN_MS && !rate.isDegraded;
   if (!isProven(rate)) return isOver ? 0 : MAX_UNPROVEN_PAUSE_MS * cube * cube;
+
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
   const pauseMs = Math.min(
     rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
@@ -165,7 +175,7 @@ export class NodeHealth {
     return Array.from({ length: SAMPLE_SIZE }, (_, i) => all[(first + i) % all.length] as NodeRate);
   }
 
-  /** Reads a node again. */
+  /** Updates the indexes from the node's failure rates and drain deadline. */
   update(node: NodeEntry): void {
     for (const rate of node.failureRates) this.updateRate(node, rate);
     if (node.drainDeadline > 0) this.dueAt = Math.min(this.dueAt, node.drainDeadline);
@@ -186,11 +196,13 @@ export class NodeHealth {
 
   #setCompared(node: NodeEntry, rate: FailureRate, isCompared: boolean): void {
     if (this.#compared.has(rate) === isCompared) return;
+
     const all = (this.#byWork.get(rate.work) ?? []).filter((each) => each.rate !== rate);
     if (isCompared) {
       this.#compared.add(rate);
       all.splice(all.findLastIndex((each) => each.node.id < node.id) + 1, 0, { node, rate });
     } else this.#compared.delete(rate);
+
     if (all.length > 0) this.#byWork.set(rate.work, all);
     else this.#byWork.delete(rate.work);
   }

@@ -52,8 +52,8 @@ export class Heap<Item> {
   }
 
   /**
-   * The items in order, at O(log n) each. The heap must not change meanwhile. With another `before`,
-   * an item still comes after its parent in the heap.
+   * The items in order, at O(log n) each. The heap must not change meanwhile. With another
+   * `before`, an item still comes after its parent in the heap.
    */
   *sorted(before = this.before): Generator<Item, void, undefined> {
     const { items } = this;

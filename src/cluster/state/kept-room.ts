@@ -24,6 +24,7 @@ export function findKeptRoom(
   const places = services.placesOn(node.id);
   const used = sumInstances(node);
   const kept: KeptRoom[] = [];
+
   for (const [serviceId, each] of places) {
     const room = subtractAmounts(each.room, used.get(serviceId));
     // Even a replica that needs no room keeps away a task that must run alone.
@@ -43,7 +44,7 @@ export function updateKeptRoom(state: ClusterState, nodeId: NodeId): void {
   queues.observer?.exclusionsChanged();
 }
 
-/** Gives a new or restored node what follows from the services. */
+/** Connects a new or restored node to the services and secrets, and derives its kept room. */
 export function linkServices(state: ClusterState, node: NodeEntry): void {
   node.applicationNodes = state.services.applicationNodes;
   node.availableSecrets = state.secrets.available;

@@ -35,7 +35,9 @@ export function toLogicalSchedule(stored: Schedule): unknown[] {
   return [omitDefaults(NEW_SCHEDULE, schedule), toLogicalSpec(task)];
 }
 
-/** Empty slots do not count: whether a pack still has one depends on its neighbours. */
+/**
+ * Empty slots are left out, because a replica has them only while the rest of their pack exists.
+ */
 export function readFinishedSlots(value: Uint8Array): unknown[] {
   const pack = FinishedPack.decode(value);
   const { header } = pack;
@@ -64,7 +66,7 @@ export function toLogicalTask(task: FullTask): unknown {
 
 type Fields = Record<string, unknown>;
 
-/** Keeps the fields that the table does not have. */
+/** Drops the fields that equal their default in `table`. Fields that the table lacks are kept. */
 export function omitDefaults(table: object, value: object): Fields {
   const fields: Fields = {};
   for (const name in value) {

@@ -1,10 +1,11 @@
-/*
- * Suppose that every 17th task of a large backlog fails at the same moment. Each is in another pack,
- * which must be read from disk and written again, so they cost 16 times as much as neighbours do.
- * A limit on tasks does not bound that work. A PackBudget counts the packs, by their size.
+/**
+ * Suppose that every 17th task of a large backlog fails at the same moment. Each of those tasks is
+ * in a different pack, which must be read from disk and written again. So they cost 16 times as
+ * much as consecutive tasks do, and a limit on the number of tasks does not bound the work. A
+ * PackBudget therefore counts the packs, by their size.
  *
- * It counts every text that may have been dropped, whether this replica holds it or not, so all
- * replicas stop at the same task (docs/decisions/state.md#texts-on-disk).
+ * The budget counts every text that may have been dropped from memory, whether this replica holds
+ * the text or not, so all replicas stop at the same task (docs/decisions/state.md#texts-on-disk).
  */
 import type { Task } from '../../model/model.js';
 import { packOf } from './pack-number.js';
@@ -14,7 +15,10 @@ import type { TaskStore } from './task-store.js';
 export const PACK_BUDGET_BYTES = 2 << 20;
 /** What a read costs besides its texts. */
 const READ_BYTES = 4 << 10;
-/** The packs of finished tasks differ between replicas. This many in a row count as one. */
+/**
+ * The packs of finished tasks differ between replicas, so the budget assumes that this many
+ * consecutive tasks form a pack.
+ */
 const FINISHED_PER_PACK = 32;
 const FINISHED_PACK_BYTES = 16 << 10;
 
@@ -32,7 +36,10 @@ export class PackBudget {
     return this.#bytes >= PACK_BUDGET_BYTES;
   }
 
-  /** Counts the pack of an unfinished task. Returns its cost in bytes, or 0 if it was counted before. */
+  /**
+   * Counts the pack of an unfinished task. Returns its cost in bytes, or 0 if it was counted
+   * before.
+   */
   add(task: Task): number {
     const pack = packOf(task);
     if (this.#packs.has(pack)) return 0;

@@ -18,7 +18,9 @@ export interface PackSummary {
   hashes: readonly number[] | Uint32Array;
 }
 
-/** The slots of a pack that have the same kind, queue and state, with the earliest of their times. */
+/**
+ * The slots of a pack that have the same kind, queue and state, with the earliest of their times.
+ */
 export interface SlotGroup {
   readonly kind: TaskKind;
   readonly queue: string;
@@ -52,8 +54,9 @@ export function toPackSummary(header: FinishedHeader): PackSummary {
 }
 
 /**
- * For a pack that takes no more tasks. PERF: with a label that differs for each task, hashes are most
- * of an old manager's heap, which V8 lets grow to several times what is in use.
+ * Compacts the summary of a pack that takes no more tasks. PERF: if each task has a different
+ * label, the hashes make up most of a long-running manager's heap, and V8 lets the heap grow to
+ * several times what is in use. A typed array keeps them outside the heap.
  */
 export function sealSummary(summary: PackSummary): void {
   if (summary.hashes.length > 32) summary.hashes = new Uint32Array(summary.hashes);
@@ -65,12 +68,14 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
   summary.last = header.first + offset;
   summary.untilMs = header.finishedAt[offset] as ClusterTime;
   if (state === 'empty') return;
+
   for (const group of summary.groups) {
     if (group.state !== state || group.queue !== header.queues[offset]) continue;
     if (group.kind !== header.kinds[offset]) continue;
     group.heldUntil = Math.min(group.heldUntil, header.heldUntil[offset] as ClusterTime);
     return;
   }
+
   // PERF: unlike push, concat reserves no spare capacity.
   summary.groups = summary.groups.concat(getSlot(header, offset));
 }

@@ -12,15 +12,17 @@ interface PayloadState {
 }
 
 /**
- * The records of payloads and histories. Each belongs to one task until that is purged. Memory holds
- * a record only until it can be read on disk. A record that was deleted must not be read.
+ * The records of payloads and histories. Each record belongs to one task, until the task is purged.
+ * A record stays in memory only until it can be read from disk. A deleted record must not be read.
  */
 export class PayloadStore {
   /** The size of the records in memory. */
   unflushedBytes = 0;
   /** Records to write or, with null, to delete, by key. */
   readonly #dirty = new Map<string, Uint8Array | null>();
-  /** The keys in `#dirty` that no write has had yet, so that deleting them needs none either. */
+  /**
+   * The keys in `#dirty` that have never been written, so that deleting them needs no write either.
+   */
   readonly #unwritten = new Set<string>();
   /** `writeSeq` is Infinity until the record is taken. */
   readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
@@ -76,7 +78,10 @@ export class PayloadStore {
 export const deletePayload = ({ payloads }: PayloadState, id: number): void =>
   payloads.delete(payloadKey(id));
 
-/** Moves the data into a record. A payload that has one, as that of a retried task, keeps it. */
+/**
+ * Moves a payload's data into a record. A payload that already has a record, as after a retry,
+ * stays as it is.
+ */
 function store(state: PayloadState, payload: Payload): Payload {
   if (payload.data === undefined) return payload;
   state.payloads.add(payloadKey(++state.payloadSeq), toBytes(payload.data));
@@ -91,7 +96,7 @@ export const storeResult = (state: PayloadState, result: AttemptResult | null) =
     ? result
     : { ...result, payload: store(state, result.payload) };
 
-/** A result for another task, whose payload will get a record of its own. */
+/** Copies a result for another task. The copy's payload will get a record of its own. */
 export function copyResult(
   { payloads }: PayloadState,
   result: AttemptResult | null,
@@ -107,7 +112,7 @@ export function copyResult(
 export const payloadsOf = ({ input, status: { result } }: Task): Payload[] =>
   [input, result?.payload].filter((value) => typeof value === 'object');
 
-/** Reads a payload that is in the state, or has its data. Throws on damage. */
+/** Reads a payload that is stored in the state or carries its own data. Throws on damage. */
 export function readPayload(
   { payloads }: PayloadState,
   payload: Payload,

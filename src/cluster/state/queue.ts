@@ -113,7 +113,10 @@ const sameKind = (a: RunKind, b: RunKind): boolean =>
   a.type === b.type &&
   (a.type === 'handler' ? a.name === (b as typeof a).name : formatKind(a) === formatKind(b));
 
-/** Equal if and only if the requirements are. Relies on specFromRequest for the order of keys. */
+/**
+ * Two keys are equal if and only if their requirements are equal. This relies on specFromRequest
+ * for the order of properties.
+ */
 export const requirementsKey = (requirements: Requirements): string =>
   schedulingQueueOf(requirements) +
   JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements.options)) +
@@ -140,6 +143,7 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     latest.tasks++;
     return latest;
   }
+
   const { kind, pinnedNodeId, serviceId, application } = requirements.options;
   const { run } = requirements;
   const key = requirementsKey(requirements);
@@ -168,12 +172,14 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
       priorityQueues: [],
       listedPosition: null,
     };
+
     queues.classes.set(key, schedulingClass);
     if (schedulingClass.options.volumes.length > 0) queues.volumeClasses.add(schedulingClass);
     queues.bytes += classBytes(schedulingClass);
     if (queueEntry.classes.size === 0) queueEntry.turn = newcomerTurn(queues);
     queueEntry.classes.add(schedulingClass);
   }
+
   schedulingClass.tasks++;
   queues.latest = schedulingClass;
   return schedulingClass;
@@ -199,31 +205,37 @@ function countDelayed(counts: QueueEntry['counts'], task: TaskEntry, sign: 1 | -
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   const { schedulingClass, lane } = task;
   const { counts, due } = schedulingClass.queueEntry;
+
   if (dueAt(task) > nowMs) {
     countDelayed(counts, task, 1);
     task.queued = 'delayed';
     queues.delayed.push(task);
     return false;
   }
+
   due.add(dueSinceMs(queues, task));
   if (task.status.quarantinedUntil > nowMs) {
     task.queued = 'quarantined';
     queues.quarantined.push(task);
     return true;
   }
+
   if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
   const { round, ungrouped } = schedulingClass.queueEntry;
   countDue(round, lane?.group ?? ungrouped, 1);
   queues.observer?.classChanged(schedulingClass);
+
   if (lane !== null) {
     task.queued = 'grouped';
     lane.due.push(task);
     touchGroup(queues, lane.group);
     return true;
   }
+
   const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
   const { last } = queue;
-  // PERF: a restart loads a postponed task early. In the list, it would send all others to the heap.
+  // PERF: a restart loads a postponed task early, although its place is far back. If that task
+  // joined the list, all tasks loaded after it would be out of order, and would go to the heap.
   if (placeOf(task) !== task.queuedSeq || (last !== null && olderFirst(task, last))) {
     task.queued = 'requeued';
     queue.requeued.push(task);
@@ -242,6 +254,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
   const { schedulingClass, lane, queued } = task;
   const { queueEntry, priorityQueues } = schedulingClass;
   task.queued = 'no';
+
   // A blocked task is in no queue (unique-keys.ts).
   if (queued === 'blocked') return;
   if (queued === 'delayed') {
@@ -249,20 +262,24 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     queues.delayed.remove(task.heapIndex);
     return;
   }
+
   queueEntry.due.remove(dueSinceMs(queues, task));
   if (queued === 'quarantined') {
     queues.quarantined.remove(task.heapIndex);
     return;
   }
+
   if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
   const { round, ungrouped } = schedulingClass.queueEntry;
   countDue(round, lane?.group ?? ungrouped, -1);
   queues.observer?.classChanged(schedulingClass);
+
   if (lane !== null) {
     lane.due.remove(task.heapIndex);
     touchGroup(queues, lane.group);
     return;
   }
+
   const index = findQueueIndex(priorityQueues, task.options.priority);
   const queue = priorityQueues[index] as PriorityQueue;
   if (queued === 'requeued') queue.requeued.remove(task.heapIndex);
@@ -281,6 +298,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
     task !== undefined && dueAt(task) <= nowMs;
+
   let remaining = MAX_RELEASED_PER_BATCH;
   for (
     let task = queues.delayed.first;
@@ -292,6 +310,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
     any = true;
   }
   queues.hasDueBacklog = isDue(queues.delayed.first);
+
   for (
     let task = queues.quarantined.first;
     task !== undefined && task.status.quarantinedUntil <= nowMs;
@@ -301,6 +320,7 @@ export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
     enqueue(queues, task, nowMs);
     any = true;
   }
+
   return any;
 }
 
@@ -333,11 +353,13 @@ function getOrCreatePriorityQueue(
   const index = findQueueIndex(priorityQueues, priority);
   const queue = priorityQueues[index];
   if (queue !== undefined && queue.priority === priority) return queue;
+
   const sole = priorityQueues[0];
   if (sole !== undefined && isEmpty(sole)) {
     sole.priority = priority;
     return sole;
   }
+
   const added: PriorityQueue = {
     priority,
     first: null,

@@ -36,13 +36,17 @@ export class StateRestorer {
     loader.add(value, key);
   }
 
-  /** Takes the place of adding the records of FINISHED_RANGE. */
+  /**
+   * Adopts a prepared index of finished tasks. Call this instead of adding FINISHED_RANGE's
+   * records.
+   */
   addFinished(finished: FinishedTasks, lookup: RecordLookup): void {
     adoptFinished(this.#state, finished, lookup);
   }
 
   finish(): ClusterState {
     for (const loader of this.#loaders) loader.finish?.();
+
     for (const node of this.#state.nodes.values()) linkServices(this.#state, node);
     for (const id of this.#state.histories.stepRetries.keys()) {
       const task = this.#state.tasks.get(id);
@@ -54,13 +58,13 @@ export class StateRestorer {
 }
 
 /**
- * Indexes the finished tasks while storage verifies their records. PERF: they are most of an old
- * state, which a start would otherwise read twice.
+ * Indexes the finished tasks while storage verifies their records. PERF: finished tasks make up
+ * most of an old cluster's state, and a manager would otherwise read them twice at startup.
  */
 export class FinishedPreload {
   #finished: FinishedTasks | null = null;
 
-  /** Discards any earlier pass. The result must be called with all records, in order of key. */
+  /** Discards any earlier pass. Call the returned function with all records, in order of key. */
   begin(): (key: string, value: Uint8Array) => void {
     this.#finished = createFinishedTasks();
     return (key, value) => {

@@ -86,7 +86,7 @@ export class Schedules {
     this.put({ ...(this.get(id) as Schedule), ...changes });
   }
 
-  /** The unfinished runs that a new one must not overlap, oldest first. */
+  /** The unfinished runs that a new run must not overlap, oldest first. */
   findOverlapping(schedule: Schedule): Task[] {
     if (schedule.overlap === 'allow') return [];
     return [...(this.runs.get(schedule.id) ?? [])]
@@ -106,6 +106,7 @@ export class Schedules {
     const { scheduleId } = task.options;
     if (scheduleId === '') return;
     deleteFrom(this.runs, scheduleId, task);
+
     const schedule = this.get(scheduleId as ScheduleId);
     if (schedule === undefined || !isRunOf(schedule, task)) return;
     const { id, activeTaskId } = schedule;
@@ -122,7 +123,10 @@ export class Schedules {
     this.dirty.set(id, null);
   }
 
-  /** Schedules due by this time or date, unordered. PERF: visits only them and their children. */
+  /**
+   * The schedules that are due by this time or date, unordered. PERF: visits only those schedules
+   * and their children in the heap.
+   */
   *due(at: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
     yield* dueIn(this.#byTime, at);
     yield* dueIn(this.#byDate, dateMs);

@@ -10,7 +10,7 @@ export const secretBytes = (secret: Secret | undefined): number =>
 export class Secrets {
   /** Its order differs after a restart, so no outcome may depend on it. */
   readonly byId = new Map<string, Secret>();
-  /** The ids of those whose current version has its value. */
+  /** The ids of the secrets whose current version has a value. */
   readonly available = new Set<string>();
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<string, Secret | null>();

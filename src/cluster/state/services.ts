@@ -30,7 +30,9 @@ export class Services {
   #staticPorts: readonly number[] | null = null;
   #changeCount = 0;
 
-  /** Grows with each change of a service or instance. It is not stored, so `apply` must not read it. */
+  /**
+   * Grows with each change of a service or instance. It is not stored, so `apply` must not read it.
+   */
   get changeCount(): number {
     return this.#changeCount;
   }
@@ -79,13 +81,17 @@ export class Services {
     }
   }
 
-  /** Only `putWithPlaces` may change its places, because the kept room of nodes follows from them. */
+  /**
+   * Only `putWithPlaces` may change a service's places, because it also updates the nodes' kept
+   * room.
+   */
   put(service: Service): void {
     this.#indexPlaces(service.id, service.places);
     const { application = '', applicationNodeId } = service;
     if (applicationNodeId === undefined) this.applicationNodes.delete(application);
     else this.applicationNodes.set(application, applicationNodeId);
     if (this.byId.get(service.id)?.versions !== service.versions) this.#staticPorts = null;
+
     const bytes = serviceBytes(service);
     this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
     this.#sizes.set(service.id, bytes);

@@ -33,18 +33,19 @@ import type { SchedulingClass } from './entries.js';
  */
 
 /**
- * A task without its texts. In a backlog it takes about 200 bytes. This is the most that it takes,
- * when it shares its batch, its pack and the second in which it became due with no other task.
+ * The size of a task without its texts. A task in a backlog takes only about 200 bytes. This is the
+ * worst case, in which no other task shares its batch, its pack or the second in which it became
+ * due.
  */
 export const TASK_BYTES = 480;
 export const OWN_OPTIONS_BYTES = 128;
 const SHARED_OPTIONS_BYTES = 512;
-/** With its entry among the tasks of its node. */
+/** Includes the task's entry among the tasks of its node. */
 const STATUS_BYTES = 448;
 const ATTEMPT_BYTES = 192;
 const HISTORY_BYTES = 320;
 const STREAM_BYTES = 96;
-/** With its entries in the indexes. */
+/** Includes the wait's entries in the indexes. */
 const WAIT_BYTES = 448;
 const ERROR_BYTES = 256;
 const FRAME_BYTES = 128;
@@ -144,6 +145,7 @@ export function specBytes(spec: TaskSpec): number {
   bytes += typeof input === 'object' ? REFERENCE_BYTES : textSize(input);
   if (options.priority !== 0) bytes += PRIORITY_BYTES;
   if (hasDefaults(OWN_OPTIONS, own)) return bytes;
+
   bytes += OWN_OPTIONS_BYTES + textSize(own.labels) + textSize(own.headers);
   // The index has the key once more, behind the name of the queue.
   if (own.unique !== null)
@@ -170,7 +172,9 @@ export function optionsBytes(options: SharedOptions): number {
 export const classBytes = ({ key, options }: SchedulingClass): number =>
   SCHEDULING_CLASS_BYTES + 2 * textBytes(key) + valueBytes(packFields(PLACEMENT_OPTIONS, options));
 
-/** A schedule or array has its own copy of all options, and keeps its input in memory, in base64. */
+/**
+ * A schedule or array has its own copy of all options, and keeps its input in memory, in base64.
+ */
 const templateBytes = (spec: TaskSpec): number =>
   specBytes(spec) +
   optionsBytes(spec.options) +
@@ -181,6 +185,7 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
   bytes += valueBytes(dependsOn);
   if (workflow === undefined) return bytes;
+
   const { uses, names, inputs, matrix, parameters, template, members = [] } = workflow;
   for (const each of template === undefined ? members : [template])
     bytes += templateBytes(fromTemplate(each));
@@ -194,7 +199,7 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   );
 }
 
-/** Below the size of its task, so finishing a task always frees space. */
+/** An early end is smaller than its task, so finishing a task always frees space. */
 export const earlyEndBytes = (edges: number): number => ENTRY_BYTES + edges * EDGE_BYTES;
 
 /** The size of an array's last element, with the average of the inputs, or 0 for other tasks. */
@@ -207,7 +212,10 @@ export function elementBytes({ id, own }: TaskSpec): number {
   return specBytes(last) + Math.ceil(valueBytes(inputs) / (inputs?.length || 1));
 }
 
-/** The size of all tasks that a spec creates, before it is submitted, with the options in each record. */
+/**
+ * The size of all tasks that a spec creates, before it is submitted, with the options in each
+ * record.
+ */
 export function expandedBytes(spec: TaskSpec): number {
   const { array, template, members = [] } = spec.own.links?.workflow ?? {};
   let bytes = specBytes(spec) + optionsText(spec.options).length;
@@ -258,6 +266,7 @@ export function statusBytes(status: TaskStatus): number {
   bytes += valueBytes(status.undoReason) + valueBytes(status.prefetchCancel);
   for (const { nodeId, reason, errors } of attempts)
     bytes += ATTEMPT_BYTES + nodeId.length + valueBytes(reason) + errorsBytes(errors);
+
   if (progress !== null)
     bytes += PROPERTY_BYTES + valueBytes(progress.message) + valueBytes(progress.data);
   if (status.history !== null) bytes += HISTORY_BYTES + textBytes(status.history.lastStep);
@@ -267,6 +276,7 @@ export function statusBytes(status: TaskStatus): number {
   if (status.history?.abortedChildren) bytes += valueBytes(status.history.abortedChildren);
   if (status.creator !== null) bytes += valueBytes(status.creator);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
+
   if (status.closing !== null && result !== null)
     bytes +=
       errorsBytes(result.errors) +
@@ -306,7 +316,7 @@ export const diskBytes = (task: Task): number =>
 
 export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 
-/** The size of a retained key. Below that of its task, so finishing a task always frees space. */
+/** A retained key is smaller than its task, so finishing a task always frees space. */
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 

@@ -70,7 +70,7 @@ export interface ClusterState {
   payloadSeq: number;
   readonly tasks: TaskStore;
   readonly optionPool: OptionPool;
-  /** The parts of these two sums of `usage` that the jobs and workflows of each queue have. */
+  /** For each queue, how much its jobs and workflows contribute to these two sums of `usage`. */
   readonly queueUsage: Record<'taskBytes' | 'droppableBytes', Map<string, number>>;
   /** The tasks with a `revocation`. They are assigned or running, but not in a node's list. */
   readonly revoked: Set<TaskEntry>;
@@ -78,7 +78,10 @@ export interface ClusterState {
   readonly preemptible: Map<number, Set<TaskEntry>>;
   /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
   hasOldLeases: boolean;
-  /** The id of the first cluster from which this one descends by restores, or null. It marks volumes. */
+  /**
+   * If this cluster was restored from a backup, perhaps through several copies, the id of the
+   * original cluster. Otherwise null. Volumes are marked with this id.
+   */
   originId: string | null;
   readonly payloads: PayloadStore;
   readonly histories: Histories;
@@ -131,7 +134,10 @@ export interface AccessState {
   recoveryKey: string | null;
   /** The store for backups, with its credentials. */
   backupStore: BackupStore | undefined;
-  /** For an independent copy, the id of the cluster whose backup was restored. `originId` is the first such id. */
+  /**
+   * For an independent copy, the id of the cluster whose backup was restored. `originId` is the
+   * first such id.
+   */
   copyOf: string | undefined;
 }
 
@@ -204,7 +210,9 @@ export type ClusterEvent =
       readonly group: string;
       readonly ranMs: number | null;
     }
-  /** For the rate of failed attempts (commands/tries.ts). A job that succeeds has only `finished`. */
+  /**
+   * For the rate of failed attempts (commands/tries.ts). A job that succeeds has only `finished`.
+   */
   | {
       readonly type: 'tried';
       readonly queue: string;
@@ -249,8 +257,8 @@ export interface ApplyContext {
 }
 
 /**
- * `retention` limits the event log. `lookup` reads the stored records of this state; without it, the
- * texts of all tasks stay in memory (texts.ts).
+ * `retention` limits the event log. `lookup` reads the stored records of this state; without it,
+ * the texts of all tasks stay in memory (texts.ts).
  */
 export function createState(retention?: Retention, lookup?: RecordLookup): ClusterState {
   return {

@@ -39,19 +39,24 @@ import { droppableBytes } from './sizes.js';
 import { hasTexts, TextStore } from './texts.js';
 
 /**
- * A larger pack is stored as one record for each task. Errors and outputs make tasks grow after they
- * have joined their pack, and a record must fit into a frame of a snapshot.
+ * A larger pack is stored as one record for each task. Errors and outputs make tasks grow after
+ * they have joined their pack, and a record must fit into a frame of a snapshot.
  */
 const MAX_PACK_BYTES = 4 << 20;
 
 /** The unfinished tasks, by id and by pack. */
 export class TaskStore {
   size = 0;
-  /** The tasks that share their pack and their batch with others, without one of each such set. */
+  /**
+   * Tasks that are in the same pack and batch as an earlier task. Five such tasks count as four.
+   */
   sharingCount = 0;
   /** An upper bound on the tasks that the next `takeDirty` encodes. */
   dirtyCount = 0;
-  /** The size of the dropped texts that the next write has again, in these packs or in finished ones. */
+  /**
+   * The size of the dropped texts that the next write must store again, either in these packs or in
+   * packs of finished tasks.
+   */
   dirtyTextBytes = 0;
   readonly texts: TextStore;
   /** Entries that a request may still read after their tasks have finished (`releaseStatuses`). */
@@ -92,6 +97,7 @@ export class TaskStore {
     const starts = Float64Array.from(this.#packs.keys(), Math.abs)
       .filter((seq) => seq >= fromSeq && seq <= toSeq)
       .sort();
+
     const tasks: TaskEntry[] = [];
     let nextSeq: number | null = null;
     for (const [index, seq] of starts.entries()) {
@@ -104,6 +110,7 @@ export class TaskStore {
         for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
           tasks.push(task);
     }
+
     return { tasks: tasks.sort((a, b) => a.queuedSeq - b.queuedSeq), nextSeq };
   }
 
@@ -149,6 +156,7 @@ export class TaskStore {
   markDirty(task: Task): void {
     const pack = packOf(task);
     if (this.#dirty.has(pack)) return;
+
     const first = this.#packs.get(pack) ?? null;
     this.#dirty.set(pack, first !== null);
     for (let each = first; each !== null; each = each.nextInPack) {
@@ -160,6 +168,7 @@ export class TaskStore {
   delete(task: TaskEntry): void {
     this.markDirty(task);
     this.#getShard(task.id).delete(task.id);
+
     const pack = packOf(task);
     let previous = this.#packs.get(pack) as TaskEntry;
     if (previous !== task) {
@@ -168,6 +177,7 @@ export class TaskStore {
     } else if (task.nextInPack === null) this.#packs.delete(pack);
     else this.#packs.set(pack, task.nextInPack);
     task.nextInPack = null;
+
     if (this.#hasBatch(pack, task)) this.sharingCount--;
     this.texts.onRemoved(task, pack);
     this.size--;
@@ -183,10 +193,12 @@ export class TaskStore {
     let remaining = maxPacks;
     for (const [pack, hasRecord] of this.#dirty) {
       if (remaining-- <= 0) return;
+
       if (hasRecord)
         for (const key of this.#splitKeys.get(pack) ?? [keyOf(pack)]) this.#encoded.set(key, null);
       const records = this.#encode(pack);
       for (const { key, value } of records) this.#encoded.set(key, value);
+
       if (records.length > 1)
         this.#splitKeys.set(
           pack,
@@ -223,6 +235,7 @@ export class TaskStore {
   #encode(pack: number): RecordChange[] {
     const tasks = this.texts.readPack(pack);
     if (tasks.length === 0) return [];
+
     const value = encodeUnfinishedPack(tasks.sort((a, b) => a.queuedSeq - b.queuedSeq));
     if (value.length <= MAX_PACK_BYTES || tasks.length === 1) return [{ key: keyOf(pack), value }];
     return tasks.map((task) => ({

@@ -93,11 +93,13 @@ export class TextStore {
   /** The size of the texts that tasks hold and may drop. */
   heldBytes = 0;
   cachedBytes = 0;
-  /** The cache takes what `heldBytes` leaves of this. */
+  /** The budget for held and cached texts together. The cache gets what `heldBytes` leaves. */
   #maxBytes = 0;
   #takenSeq = 0;
   #durableSeq = 0;
-  /** The packs with tasks that hold such texts, and the first write that has all of those. */
+  /**
+   * For each pack whose tasks hold droppable texts, the first write that includes all those tasks.
+   */
   readonly #holding = new Map<number, number>();
   /** The packs that were read last, oldest first. */
   readonly #cache = new Map<number, PackTexts>();
@@ -138,6 +140,7 @@ export class TextStore {
   /** Drops all texts that can be read on disk. From now on, reads fill memory up to `maxBytes`. */
   drop(maxBytes: number): void {
     if (this.#lookup === null) return;
+
     for (const [pack, writeSeq] of this.#holding) {
       if (writeSeq > this.#durableSeq) continue;
       for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack) {
@@ -145,10 +148,13 @@ export class TextStore {
         if (bytes > 0) dropTexts(task);
         this.heldBytes -= bytes;
       }
+
       this.#holding.delete(pack);
-      // The cache lacks these texts, and may have those of a replaced task under the same queuedSeq.
+      // The cache lacks these texts, and may have those of a replaced task under the same
+      // queuedSeq.
       this.#uncache(pack);
     }
+
     this.#maxBytes = maxBytes;
     this.#evict(0);
   }
@@ -159,6 +165,7 @@ export class TextStore {
     let entry = this.#packs.get(pack) ?? null;
     while (entry !== null && !isSameSubmit(entry, task)) entry = entry.nextInPack;
     invariant(entry !== null, 'a task whose texts are read is in the state', task.id);
+
     let texts = this.#cache.get(pack);
     if (texts === undefined) {
       texts = this.#load(pack, scanned);
@@ -169,7 +176,10 @@ export class TextStore {
     return texts.bySeq.get(task.queuedSeq) as Texts;
   }
 
-  /** The tasks of a pack, to be encoded at once. PERF: it evicts no pack that is encoded next. */
+  /**
+   * The tasks of a pack with their texts, to be encoded at once. PERF: the texts are not cached,
+   * because that could evict a pack that is encoded next.
+   */
   readPack(pack: number): FullTask[] {
     const tasks: FullTask[] = [];
     let texts = this.#cache.get(pack);
@@ -184,20 +194,23 @@ export class TextStore {
     return tasks;
   }
 
-  /** Texts never change, so any version of the record will do that has the task. */
+  /** Texts never change, so they can be read from any version of the record that has the task. */
   #load(pack: number, scanned?: RecordLookup): PackTexts {
     const lookup = this.#lookup as RecordLookup;
     const key = keyOf(pack);
     const texts: PackTexts = { bySeq: new Map(), bytes: CACHED_PACK_BYTES };
     let stored = decode(scanned?.(key));
+
     for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack) {
       if (hasTexts(task)) continue;
       let found = findSubmit(stored, task);
-      // A salvage can leave a pack partly split, and a write can join it between two lookups.
+      // Try the pack's record, the task's own record, and the pack's record again. A salvage can
+      // leave a pack partly split, and a write can join the pack between two lookups.
       for (let tries = 0; found === undefined && tries < 3; tries++) {
         stored = decode(lookup(tries === 1 ? splitKey(task.queuedSeq) : key));
         found = findSubmit(stored, task);
       }
+
       invariant(found !== undefined, 'a task without its texts has a record', task.id, key);
       texts.bySeq.set(task.queuedSeq, textsOf(found));
       texts.bytes += CACHED_TASK_BYTES + droppableBytes(task);

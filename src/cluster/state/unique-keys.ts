@@ -26,20 +26,24 @@ export interface Claim {
 interface Holder extends Claim {
   /** Set if its task has finished. */
   readonly retained: RetainedEntry | null;
-  /** The task that gets the key when this one has finished. It was submitted later. */
+  /** The task that gets the key when the holder has finished. It was submitted after the holder. */
   readonly next: Claim | null;
 }
 
 /**
- * The tasks that have had a key, kept while *contenders* exist: members with `replace` or `coalesce`
- * that have not looked at the key yet. A contender must not run after a later submit has.
+ * The tasks that have had a key. This history is kept while the key has *contenders*, which are
+ * members with `replace` or `coalesce` that have not checked the key yet. If a task that was
+ * submitted later has taken the key in the meantime, the contender is outdated and must not run.
  */
 export interface KeyHistory {
   readonly id: string;
   /** The latest submit is first. `lastSeq` was the cluster's queuedSeq when the key was taken. */
   readonly claims: readonly (Claim & { readonly lastSeq: number })[];
 }
-/** There are several only if keys are taken against the order of the submits. */
+/**
+ * A history has several claims only if tasks take the key in another order than they were
+ * submitted.
+ */
 const MAX_KEPT_CLAIMS = 8;
 
 export const toClaim = ({ id, submitted, queuedSeq }: Task): Claim => ({
@@ -76,7 +80,9 @@ interface Blockers {
   readonly nowMs: ClusterTime;
 }
 
-/** Enqueues a task unless it waits for its key or for other tasks. Returns whether it is placeable. */
+/**
+ * Enqueues a task unless it waits for its key or for other tasks. Returns whether it is placeable.
+ */
 export function enqueueUnlessBlocked(state: Blockers, task: TaskEntry): boolean {
   if (task.own.links !== null)
     state.graph.onPending(task, state.uniqueKeys.getBlocker(task) !== null);
@@ -92,10 +98,15 @@ function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: Tas
   return enqueue(queues, task, nowMs);
 }
 
-/** Limits the work of one call. Queueing a task is much cheaper than creating a member of a workflow. */
+/**
+ * Limits the work of one call. Queueing a task is much cheaper than creating a member of a
+ * workflow.
+ */
 const MAX_SETTLED = 5000;
 
-/** Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable. */
+/**
+ * Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable.
+ */
 export function settleLinkedTasks(
   state: Blockers & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
   max = MAX_SETTLED,
@@ -105,6 +116,7 @@ export function settleLinkedTasks(
   for (let count = 0; count < max && graph.unsettled.first !== undefined; count++) {
     const node = graph.unsettled.remove() as GraphNode;
     node.isUnsettled = false;
+
     const task = graph.nodes.get(node.id) === node ? tasks.get(node.id) : undefined;
     if (task?.status.state !== 'pending') continue;
     if (task.queued === 'blocked') isPlaceable = enqueueIfFree(state, task) || isPlaceable;
@@ -124,7 +136,7 @@ export class UniqueKeys {
   readonly dirty = new Map<number, RetainedKey | null>();
   /** The size of all retained keys. */
   retainedBytes = 0;
-  /** The number of contenders for each key that has some. */
+  /** The number of contenders for each key. Keys without contenders have no entry. */
   readonly #contenders = new Map<string, number>();
   readonly histories = new Map<string, KeyHistory>();
   readonly dirtyHistories = new Map<string, KeyHistory | null>();
@@ -179,11 +191,13 @@ export class UniqueKeys {
   acquire(task: Task): void {
     const { unique, links } = task.own;
     if (unique === null) return;
+
     const key = scopedKey(task, unique.key);
     if (links?.lacksKey) {
       if (replacesOthers(unique)) this.#countContenders(key, 1);
       return;
     }
+
     const claim = toClaim(task);
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
@@ -191,6 +205,7 @@ export class UniqueKeys {
       this.#holders.set(key, { ...claim, retained: null, next: null });
       return;
     }
+
     invariant(holder.next === null, 'one task at most waits for a unique key', key, task.id);
     // A restart may add the two tasks in either order.
     const [first, next] = isLater(claim, holder) ? [holder, claim] : [claim, holder];
@@ -203,6 +218,7 @@ export class UniqueKeys {
     if (unique === null || links?.lacksKey || this.#contenders.size === 0) return;
     const key = scopedKey(task, unique.key);
     if (!this.#contenders.has(key)) return;
+
     const id = toHistoryId(key);
     const claim = { ...toClaim(task), lastSeq };
     const later = this.histories.get(id)?.claims.filter((each) => isLater(each, claim)) ?? [];
@@ -236,11 +252,13 @@ export class UniqueKeys {
     const { unique } = task.own;
     const { state, replacedBy } = task.status;
     if (unique === null) return null;
+
     const key = scopedKey(task, unique.key);
     if (task.own.links?.lacksKey) {
       if (replacesOthers(unique)) this.#countContenders(key, -1);
       return null;
     }
+
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined &&
@@ -253,11 +271,13 @@ export class UniqueKeys {
       this.#holders.set(key, { ...holder, next: null });
       return null;
     }
+
     const { next } = holder;
     if (next !== null) {
       this.#holders.set(key, { ...next, retained: null, next: null });
       return next.taskId;
     }
+
     const expiresAt = submitted.at + unique.ttl;
     if (expiresAt > nowMs && replacedBy === null)
       this.retain({

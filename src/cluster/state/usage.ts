@@ -24,13 +24,15 @@ const RUN_BYTES = 640;
 const RECORD_BYTES = 192;
 
 /**
- * The most that a manager holds in memory of the texts that it may drop (texts.ts): those that are
- * not written yet, those of a small backlog, and those that it has read back.
+ * The most memory that a manager spends on texts that it may drop (texts.ts). This covers texts
+ * that are not written yet, the texts of a small backlog, and texts that were read back from disk.
  */
 export const getTextBudget = ({ settings }: ClusterState): number =>
   Math.min(32 << 20, Math.max(1 << 20, Math.floor(getStateLimit(settings) / 32)));
 
-/** Whether texts leave memory. Half of the budget stays free for those that arrive during a write. */
+/**
+ * Whether texts leave memory. Half of the budget stays free for those that arrive during a write.
+ */
 export const hasLargeBacklog = (state: ClusterState): boolean =>
   state.usage.droppableBytes > getTextBudget(state) / 2;
 
@@ -47,14 +49,18 @@ export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =
   hasRule(state, 'textsCountAsPayloads') && queuedSeq > state.upgradeSeq;
 
 /**
- * The part of `usage.taskBytes` that a large backlog does not take. TASK_BYTES includes a batch and a
- * pack, so each task that shares both leaves room for the own options of one.
+ * The part of `usage.taskBytes` that a large backlog does not really take in memory. Dropped texts
+ * take none. TASK_BYTES also charges each task for a batch and a pack, so each task that shares
+ * both saves enough to pay for the own options of one task.
  */
 const savedBytes = ({ usage, tasks }: ClusterState): number =>
   usage.droppableBytes +
   OWN_OPTIONS_BYTES * Math.min(usage.droppableWithOptions, tasks.sharingCount);
 
-/** What counts towards the limit of the state. From cluster version 2 on, texts beyond their budget do not. */
+/**
+ * The size that counts towards the limit of the state. From cluster version 2 on, texts count only
+ * up to their budget.
+ */
 export const stateBytes = (state: ClusterState): number =>
   bytesWithTexts(state) -
   (hasRule(state, 'textsCountAsPayloads')
@@ -67,7 +73,10 @@ export function residentBytes(state: ClusterState): number {
   return bytesWithTexts(state) - savedBytes(state) + heldBytes + cachedBytes;
 }
 
-/** The size of the unfinished tasks, queues, schedules, services and the unique keys of finished tasks. */
+/**
+ * The size of the unfinished tasks, queues, schedules, services and the unique keys of finished
+ * tasks.
+ */
 const bytesWithTexts = ({
   usage,
   optionPool,
@@ -126,7 +135,10 @@ export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup' | 'p
 export const checkSpace = (state: ClusterState, bytes: number, planned = 0): StateFull | null =>
   check('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
 
-/** The size of the payloads, texts and histories of unfinished tasks, with those of elements that are not tasks yet. */
+/**
+ * The size of the payloads, texts and histories of unfinished tasks, with those of elements that
+ * are not tasks yet.
+ */
 export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>
   usage.payloadBytes + usage.textBytes + graph.reservedPayloadBytes;
 
@@ -134,14 +146,20 @@ export const payloadStorageBytes = ({ usage, graph }: ClusterState): number =>
 export const hasRoomForHistory = (state: ClusterState, bytes: number): boolean =>
   payloadStorageBytes(state) + bytes <= 1.1 * state.settings.maxPayloadStorageBytes;
 
-/** Texts may always take this share of the limit of payloads, so that large inputs cannot block small ones. */
+/**
+ * Texts may always take this share of the limit of payloads, so that large inputs cannot block
+ * small ones.
+ */
 const TEXTS_SHARE = 0.05;
 
 const isBeyondTextsShare = (state: ClusterState, bytes: number): boolean =>
   hasRule(state, 'textsCountAsPayloads') &&
   state.usage.textBytes + bytes > TEXTS_SHARE * state.settings.maxPayloadStorageBytes;
 
-/** Returns null if tasks of this size fit, and their payloads and texts too. None does while steps must wait. */
+/**
+ * Returns null if tasks of this size fit, together with their payloads and texts. While histories
+ * have no room to grow, no new task fits, even without a payload.
+ */
 export const checkTaskSpace = (
   state: ClusterState,
   bytes: number,
@@ -157,16 +175,23 @@ export const checkTaskSpace = (
     state.settings.maxPayloadStorageBytes,
   );
 
-/** A queue with over half of the state's limit can fill only this share, while other queues have work. */
+/**
+ * While other queues have work, a queue that holds over half of the state's limit can fill the
+ * state only up to this share.
+ */
 const LARGE_QUEUE_LIMIT = 0.9;
 
-/** A queue's part of `stateBytes`. What tasks share or own beside their entries is divided by their sizes. */
+/**
+ * A queue's part of `stateBytes`. Space outside the tasks' own entries, such as shared options and
+ * open waits, is divided among the queues in proportion to the sizes of their tasks.
+ */
 function queueBytes(state: ClusterState, queue: string): number {
   const { usage, queueUsage, graph, schedules, services, uniqueKeys } = state;
   const total = stateBytes(state);
   const saved = bytesWithTexts(state) - total;
   const ownSaved =
     (saved * (queueUsage.droppableBytes.get(queue) ?? 0)) / (usage.droppableBytes || 1);
+
   const share =
     ((queueUsage.taskBytes.get(queue) ?? 0) - ownSaved) / (usage.taskBytes - saved || 1);
   const ofTasks =
@@ -178,7 +203,7 @@ function queueBytes(state: ClusterState, queue: string): number {
 export const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boolean =>
   queueBytes(state, queue) + bytes > getStateLimit(state.settings) / 2;
 
-/** Whether the last tenth of the state is closed to this queue while it is large. */
+/** Whether this queue, if it is large, must leave the last tenth of the state to other queues. */
 export const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
   hasRule(state, 'largeQueueLeavesSpace') &&
   [state.queueUsage.taskBytes, state.schedules.countByQueue].some(
@@ -193,8 +218,10 @@ export function checkQueueShare(
 ): StateFull | null {
   const limitBytes = Math.floor(LARGE_QUEUE_LIMIT * getStateLimit(state.settings));
   const full = check('tasks', stateBytes(state), bytes, limitBytes);
-  // No wait would help a submit that needs the last tenth by itself.
+  // A submit that exceeds this lower limit by itself is exempt, because waiting would never help
+  // it.
   if (full === null || bytes > limitBytes) return null;
+
   // The members of a workflow can be in other queues than the workflow itself.
   const uses = spec.own.links?.workflow?.uses ?? [];
   const queue = uses.find((each) => isLargeQueue(state, each.queue))?.queue ?? queueOf(spec);
@@ -222,7 +249,9 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
     getNodeLimit(state),
   );
 
-/** Instances and begun tasks may exceed the limit by a tenth, so that a backlog cannot block them. */
+/**
+ * Instances and begun tasks may exceed the limit by a tenth, so that a backlog cannot block them.
+ */
 export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): boolean =>
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 

@@ -8,7 +8,7 @@ const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;
 /** All volumes. The order of the maps differs after a restart, so no outcome may depend on it. */
 export class Volumes {
   readonly byKey = new Map<string, Volume>();
-  /** Without those that are being deleted. */
+  /** The volumes by name, except for volumes that are being deleted. */
   readonly byName = new Map<string, Volume>();
   /** Records to write or, with null, to delete. */
   readonly dirty = new Map<string, Volume | null>();

@@ -13,6 +13,7 @@ export function* ungroupedTasks({
       yield* tasksInList(first);
       continue;
     }
+
     const inList = tasksInList(first);
     const inHeap = requeued.sorted();
     let a = inList.next();

@@ -47,6 +47,7 @@ export class AttemptLogs {
     this.#byTask.set(id, entry);
     logs.push(log);
     entry.outputBytes += this.#count(id, log, 1);
+
     if (logs.length > MAX_LOGS)
       entry.outputBytes += this.#count(id, logs.shift() as AttemptLog, -1);
     for (const [index, old] of logs.entries()) {

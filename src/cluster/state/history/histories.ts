@@ -11,7 +11,7 @@ import { waitBytes } from '../sizes.js';
 interface Timer {
   wait: OpenWait;
   heapIndex: number;
-  /** Its position in the heap of its line, if it has been in one. */
+  /** The timer's position in the heap of its line, if the wait has been in a line. */
   lineIndex?: number;
 }
 
@@ -39,7 +39,9 @@ const toMap = (timers: Timer | Map<number, Timer>): Map<number, Timer> =>
 
 const idOf = ({ taskId, index }: OpenWait): string => `${taskId}/${formatSeq(index)}`;
 
-/** What memory holds of all histories: open waits, unfinished children, and what must be deleted. */
+/**
+ * What memory holds of all histories: open waits, unfinished children, and what must be deleted.
+ */
 export class Histories {
   /** The size of all open waits (sizes.ts). */
   bytes = 0;
@@ -49,15 +51,17 @@ export class Histories {
   readonly dropped = new Heap<DroppedHistory>((a, b) => a.id < b.id);
   /** The unfinished workflows of children by their owner, in order of queuedSeq. */
   readonly children = new Map<TaskId, Set<TaskEntry>>();
-  /** Those of them that were admitted into a full state. */
+  /** The workflows of children that were admitted although the state was full. */
   readonly overdrafts = new Set<TaskEntry>();
-  /** For each task that has some, the number of its steps that have failed and wait for a retry. */
+  /** For each task with failed steps that wait for a retry, the number of such steps. */
   readonly stepRetries = new Map<TaskId, number>();
   /** PERF: most tasks have one wait, and a Map for it would take 180 bytes. */
   readonly #byTask = new Map<TaskId, Timer | Map<number, Timer>>();
   readonly #byWorkflow = new Map<TaskId, OpenWait>();
   readonly #timers = new Heap<Timer>(endsFirst, setHeapIndex);
-  /** The backoffs that wait for a limit, by the id of their line. Only the first is in `#timers`. */
+  /**
+   * The backoffs that wait for a limit, by the id of their line. Only the first is in `#timers`.
+   */
   readonly #lines = new Map<string, Heap<Timer>>();
 
   /** The wait whose time is over first. */

@@ -10,9 +10,9 @@ import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
 import { changeTask } from '../change-task.js';
 import type { ApplyContext, TaskEntry } from '../state.js';
 
-/*
- * The records of a history, which are on disk only. None is deleted while a task has the history,
- * so what a read finds does not depend on when its replica last wrote to disk.
+/**
+ * The records of a history, which are kept on disk only. No record is deleted while a task has the
+ * history, so the result of a read does not depend on when the replica last wrote to disk.
  */
 
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
@@ -22,7 +22,10 @@ export const entryKey = ({ id }: Ref, index: number): string => `${payloadKey(id
 /** This record holds the name of a table's row, so that the rows can be listed without a scan. */
 export const positionKey = ({ id }: Ref, table: HistoryTable, position: number): string =>
   `${payloadKey(id)}/${table}/${position}`;
-/** Keys are ASCII. JSON keeps names apart that differ in half of a surrogate pair. */
+/**
+ * Keys must be ASCII, so the name is encoded. It is first turned into JSON, because UTF-8 would
+ * give the same bytes for names that differ only in an unpaired surrogate.
+ */
 export const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
   `${payloadKey(id)}/${table}:${Buffer.from(JSON.stringify(name)).toString('base64url')}`;
 
@@ -124,6 +127,7 @@ export function deleteDroppedHistories(source: Source): void {
   for (let budget = MAX_DELETED_PER_BATCH; budget > 0 && histories.dropped.first !== undefined; ) {
     const header = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
     histories.dropped.remove();
+
     for (; budget > 0 && header.length > 0; budget--)
       payloads.delete(entryKey(header, --header.length));
     for (const table of TABLES)
@@ -134,6 +138,7 @@ export function deleteDroppedHistories(source: Source): void {
         payloads.delete(rowKey(header, table, read(source, key)));
         payloads.delete(key);
       }
+
     if (budget === 0) histories.drop(header);
     else histories.dirtyDropped.set(header.id, null);
   }

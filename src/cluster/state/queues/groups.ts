@@ -57,12 +57,15 @@ export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
     placeOf(a) - placeOf(b) ||
     a.queuedSeq - b.queuedSeq) < 0;
 
-/** The turn of a new queue: just before the one that started last, so it starves none. */
+/**
+ * A new queue gets the turn just before the queue that started a task last, so it starves no queue.
+ */
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
 
 /**
- * What a start adds to the turns. A group that had no due task gets a turn from nearly this many
- * rounds ago. That turn advances by at least 1 per start, so busy groups keep one start in as many.
+ * How far each start advances the turn. A group that had no due task gets `newTurn`, which is from
+ * nearly this many rounds ago. `newTurn` advances by at least 1 with each start, so the busy groups
+ * still get at least one start in TURN_INCREMENT, however many new groups arrive.
  */
 export const TURN_INCREMENT = 4;
 
@@ -88,6 +91,7 @@ export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): voi
   group.turn = round.turn;
   if (group.due > 0 && !group.isBusy) round.busyGroups++;
   group.isBusy = group.due > 0;
+
   const leadTurns = TURN_INCREMENT * Math.max(0, TURN_INCREMENT * round.busyGroups - 2) + 1;
   round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
 }
@@ -116,6 +120,7 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
     queue.groups.set(name, group);
     queues.bytes += groupBytes(name);
   }
+
   touchGroup(queues, group);
   return group;
 }
@@ -160,7 +165,7 @@ function findPrevious(from: TaskEntry | null, groupSeq: number): TaskEntry | nul
   return task;
 }
 
-/** The task behind which a retried one returns, or null if it becomes the first. */
+/** The task behind which a retried task returns, or null if the retried task becomes the first. */
 export const findOldPlace = ({ returned, first }: GroupEntry, groupSeq: number): TaskEntry | null =>
   findPrevious(returned ?? first, groupSeq);
 
@@ -170,19 +175,22 @@ export function findHalt({ queue, name }: GroupEntry, task: TaskEntry | null): H
   return halt !== undefined && task !== null && halt.groupSeq < groupSeqOf(task) ? halt : null;
 }
 
-/** Adds an unfinished task to its group, and returns that. */
+/** Adds an unfinished task to its group, and returns the group. */
 export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
   const { schedulingClass } = task;
   const group = getOrCreateGroup(queues, schedulingClass.queueEntry, task.own.group);
   // The text stays the same, but all tasks of the group now share one copy of it.
   if (group.name !== '') (task.own as { group: string }).group = group.name;
-  // Even a task that was not retried may not be last: a restart loads a large one after up to 15 later ones.
+
+  // Even a task that was not retried does not always go last, because a restart loads a large task
+  // after up to 15 later tasks.
   const { groupSeq } = task.status;
   const previous =
     groupSeq === 0 ? findPrevious(group.last, task.queuedSeq) : findOldPlace(group, groupSeq);
   if (groupSeq !== 0) group.returned = task;
   link(group, task, previous === null ? group.first : previous.next);
   link(group, previous, task);
+
   let lane = group.lanes.get(schedulingClass);
   if (lane === undefined) {
     lane = {
@@ -199,6 +207,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
     group.lanes.set(schedulingClass, lane);
     queues.bytes += LANE_BYTES;
   }
+
   lane.tasks++;
   task.lane = lane;
   return group;
@@ -212,6 +221,7 @@ export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
   task.next = null;
   touchGroup(queues, group);
   if (--lane.tasks > 0) return;
+
   indexLane(queues, lane, undefined, 0);
   group.lanes.delete(lane.schedulingClass);
   queues.bytes -= LANE_BYTES;
@@ -224,7 +234,7 @@ function link(group: GroupEntry, previous: TaskEntry | null, next: TaskEntry | n
   else next.previous = previous;
 }
 
-/** The hold or setting that allows the group no start now, or null. */
+/** The hold or setting that keeps the group from starting a task now, or null. */
 export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   const { queue, name, active, bucket } = group;
   const { ordered, perGroup } = queue.settings;
@@ -248,6 +258,7 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   const { settings, heldGroups } = group.queue;
   const { ordered } = settings;
   group.touched = false;
+
   if (first === null && group.active === 0) {
     heldGroups.delete(group);
     const { rateLimit } = getGroupLimits(settings, group.name);
@@ -256,8 +267,10 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
     else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
     return false;
   }
+
   const opensAt = groupOpensAt(group);
   setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
+
   const isOpen = findGroupLimit(group, nowMs) === null;
   let canStart = false;
   let isHeld = false;
@@ -270,6 +283,7 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
     canStart ||= lane.heapIndex >= 0;
     isHeld ||= lane.held > 0;
   }
+
   if (isHeld) heldGroups.add(group);
   else heldGroups.delete(group);
   return canStart;

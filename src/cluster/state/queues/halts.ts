@@ -24,6 +24,7 @@ export function indexHalt(queues: Queues, queue: QueueEntry, halt: Halt): void {
 export function removeHalt(queues: Queues, id: TaskId): void {
   const entry = queues.halts.get(id);
   if (entry === undefined) return;
+
   const { queue, halt } = entry;
   const heap = queue.halts.get(halt.group) as Heap<HaltEntry>;
   heap.remove(entry.heapIndex);
@@ -40,11 +41,12 @@ function countHalt(queues: Queues, { halt, queue }: HaltEntry, sign: 1 | -1): vo
     if (count === 0) queues.keptByHalts.delete(id);
     else queues.keptByHalts.set(id, count);
   }
+
   const group = queue.groups.get(halt.group);
   if (group !== undefined) touchGroup(queues, group);
   queues.touched.add(queue);
 }
 
-/** Whether the slot has a task at which a group is halted, or one that its retry needs. */
+/** Whether the slot's task has halted a group, or is needed for the retry of such a task. */
 export const isKeptByHalt = ({ keptByHalts }: Queues, slot: Slot): boolean =>
   keptByHalts.size > 0 && slot.state !== 'retried' && keptByHalts.has(slot.id);

@@ -13,9 +13,9 @@ interface PoolEntry {
 }
 
 /**
- * The shared options of the unfinished tasks: one object for all tasks in which they are equal.
- * What it holds follows from the values alone, so its size is the same on all replicas and after a
- * restart. The defaults are not in it.
+ * The shared options of the unfinished tasks. All tasks with equal options share one object. The
+ * pool's content follows from the values alone, so its size is the same on all replicas and after a
+ * restart. The default options are not in the pool.
  */
 export class OptionPool {
   /** The size of all entries (sizes.ts). */
@@ -41,6 +41,7 @@ export class OptionPool {
   acquire(options: SharedOptions): SharedOptions {
     const key = this.#getKey(options);
     if (key === '') return SHARED_OPTIONS;
+
     let entry = this.#byKey.get(key);
     if (entry === undefined) {
       // Defaults stay the objects of the table, which some readers compare by identity.
@@ -57,6 +58,7 @@ export class OptionPool {
       this.#byOptions.set(entry.options, entry);
       this.bytes += entry.bytes;
     }
+
     entry.tasks++;
     this.recordChars += key.length;
     return entry.options;

@@ -1,16 +1,17 @@
-/** Among the names of paused queues, this one pauses all jobs. No queue has this name. */
+/** In the map of paused queues, this name pauses all jobs. No queue has this name. */
 export const ALL_TASKS = '';
 /**
- * This one pauses the internal queues, and so the tasks of services. Only a restore sets it, beside
- * ALL_TASKS, because a restored copy of a cluster must start nothing. While it is set, schedules
- * submit nothing, and the waits of handlers do not time out.
+ * This name pauses the internal queues, and so the tasks of services. Only a restore sets it,
+ * together with ALL_TASKS, because a restored copy of a cluster must start nothing. While it is
+ * set, schedules submit nothing, and the waits of handlers do not time out.
  */
 export const ALL_SERVICES = ' ';
 
 /** The pause of the whole cluster that applies to this scheduling queue. */
 export function toClusterPause(queue: string): string {
   if (!queue.includes(' ')) return ALL_TASKS;
-  // A restored cluster gets its volumes back before it resumes. Nothing can pause such a queue.
+  // A restored cluster must get its volumes back before it resumes, so no pause applies to the
+  // queue of a backup task.
   return queue.startsWith('backup ') ? queue : ALL_SERVICES;
 }
 

@@ -31,7 +31,7 @@ import { WaitTimes } from './wait-times.js';
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;
 
-/** Every job of an ordered queue is. Those without a group form the one with the empty name. */
+/** True for every job of an ordered queue. Jobs without a group form a group with an empty name. */
 export const isInOrderedGroup = (
   queues: Queues,
   task: Parameters<typeof schedulingQueueOf>[0],
@@ -171,15 +171,20 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   const queue = schedulingClass.queueEntry;
   queue.active += sign;
   queue.slots += sign * fairSlots(schedulingClass.options.resources);
+
   if (sign === 1) takeTurn(queues, task);
   else if (queue.classes.size === 0) queues.touched.add(queue);
   if (sign === -1) queues.observer?.queueOpened(queue.name);
+
   if (lane === null) return;
   lane.group.active += sign;
   touchGroup(queues, lane.group);
 }
 
-/** Since when the starts under the queue's quotas are counted, or null if they are not yet. */
+/**
+ * Since when the queue's starts have been counted for its quotas, or null if the cluster version
+ * has no quotas yet.
+ */
 export const getCountedSince = (
   state: { readonly version: ClusterVersion },
   queue: QueueEntry,
@@ -198,6 +203,7 @@ export function chargeRateLimits(
     queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs, getCountedSince(state, queue));
     markQueue(queues, queue);
   }
+
   const groupLimit = lane && getGroupLimits(queue.settings, lane.group.name).rateLimit;
   if (lane !== null && groupLimit !== null)
     setGroupBucket(
@@ -223,13 +229,16 @@ const MAX_GROUP_TIMERS_PER_BATCH = 5000;
 export function settleQueues(queues: Queues, nowMs: ClusterTime): boolean {
   const maxTimers = MAX_GROUP_TIMERS_PER_BATCH;
   const { touched, touchedGroups, throttled, throttledGroups, idleGroups } = queues;
+
   let opened = false;
   for (const group of touchedGroups) opened = settleGroup(queues, group, nowMs) || opened;
   touchedGroups.length = 0;
+
   for (let count = 0; count < maxTimers && isDue(throttledGroups.first, nowMs); count++)
     opened = settleGroup(queues, throttledGroups.first, nowMs) || opened;
   for (let count = 0; count < maxTimers && isDue(idleGroups.first, nowMs); count++)
     dropGroup(queues, idleGroups.first);
+
   while (isDue(throttled.first, nowMs)) touched.add(throttled.remove() as QueueEntry);
   if (touched.size === 0) return opened;
   for (const queue of touched) opened = settleQueue(queues, queue, nowMs) || opened;
@@ -266,6 +275,7 @@ function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boo
     markQueue(queues, queue);
   }
   if (updateThrottle(queues, queue, nowMs)) return false;
+
   queues.observer?.queueOpened(queue.name);
   if (
     queue.settings === QUEUE_SETTINGS &&

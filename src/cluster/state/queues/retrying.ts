@@ -1,8 +1,8 @@
 /*
- * A task is *retrying* from a failure until its next try begins. Either it is pending after a failed
- * attempt, or one of its steps is in a backoff, during which the task may be running or suspended.
- * So this is not a state or a pending reason, but an index beside them. It follows from the tasks
- * and their waits, is not stored, and no outcome of `apply` depends on it.
+ * A task is *retrying* from a failure until its next try begins. Either it is pending after a
+ * failed attempt, or one of its steps is in a backoff, during which the task may be running or
+ * suspended. So this is not a state or a pending reason, but an index beside them. It follows from
+ * the tasks and their waits, is not stored, and no outcome of `apply` depends on it.
  */
 import { awaitsRetry } from '../../../model/attempts.js';
 import type { TaskId } from '../../../model/ids.js';
@@ -18,6 +18,7 @@ export function updateRetrying({ histories }: ClusterState, task: TaskEntry): vo
     (histories.stepRetries.size > 0 &&
       task.status.finishedAt === null &&
       histories.stepRetries.has(task.id));
+
   // PERF: for a healthy queue, every change of every task ends here.
   if (!isNow && retrying.size === 0) return;
   if (kind !== 'job' || isNow === retrying.has(task)) return;

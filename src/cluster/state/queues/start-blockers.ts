@@ -12,9 +12,11 @@ import { isPaused } from './paused.js';
 /** Why a pending task may not start on any node. */
 export interface StartBlocker {
   readonly reason: Exclude<PendingReason, 'capacity' | 'nodeSlowed' | 'noSuchNode'>;
-  /** With reason `limit`: the setting that binds, or the hold of a handler on the queue or group. */
+  /**
+   * With reason `limit`: the setting that binds, or the hold of a handler on the queue or group.
+   */
   readonly limit: 'postponed' | 'concurrency' | 'rateLimit' | ReturnType<typeof findGroupLimit>;
-  /** When it ends by itself, or null. */
+  /** When the blocker ends by itself, or null if time alone does not end it. */
   readonly until: ClusterTime | null;
   /** The task that must finish first, or null. */
   readonly ahead: TaskId | null;
@@ -42,15 +44,18 @@ export function findStartBlocker(
   if (dueAt(task) > nowMs) return blockedBy(delayReason(task), null, dueAt(task));
   // An element that has just become due must get a place of `maxParallel` first.
   if (task.own.links?.isDelayed) return blockedBy('dependency');
+
   const queue = task.schedulingClass.queueEntry;
   const queueBlocker = findQueueBlocker(state, queue, nowMs);
   if (queueBlocker !== null || task.lane === null) return queueBlocker;
+
   const { group } = task.lane;
   const halt = findHalt(group, task);
   if (halt !== null) return blockedBy('limit', 'halted', null, halt.taskId);
   const oldest = (group.first as Task).id;
   if (queue.settings.ordered && oldest !== task.id)
     return blockedBy('limit', 'ordered', null, oldest);
+
   const limit = findGroupLimit(group, nowMs);
   if (limit === null) return null;
   const opensAt = groupOpensAt(group);

@@ -32,6 +32,7 @@ interface Location {
 function findLocation(state: ClusterState, service: Service): Location | null {
   const nodeId = findReplicaNode(state, service);
   if (nodeId === null) return null;
+
   const [serving] = observeAll(state, service.id)
     .filter((each) => each.state === 'healthy' && each.nodeId === nodeId)
     .sort((a, b) => (a.instance.id < b.instance.id ? -1 : 1));
@@ -52,6 +53,7 @@ export function listHosts(state: ClusterState, application: string): HostEntry[]
       !location.template.ports.some((each) => each.static && isReachable(each))
     )
       continue;
+
     const aliasNodeId = joinsNetwork(location.template.task.run) ? location.nodeId : null;
     entries.push({ name: toLocalName(application, service.id), host: location.host, aliasNodeId });
   }
@@ -59,8 +61,9 @@ export function listHosts(state: ClusterState, application: string): HostEntry[]
 }
 
 /**
- * The text of a reference in a version of `user`, or null if it leads nowhere now. With `ownNodeId`,
- * a reference to the user itself leads to that node.
+ * Resolves a reference that a version of the service `user` has to a service's port. Returns null
+ * if the target has no such address now. With `ownNodeId`, a service's reference to itself resolves
+ * to that node.
  */
 export function resolveReference(
   state: ClusterState,
@@ -70,9 +73,11 @@ export function resolveReference(
 ): string | null {
   const target = state.services.byId.get(reference.service);
   if (target?.queue !== reference.queue) return null;
+
   const isOwn = target.id === user.id;
   const location = findLocation(state, target);
   const host = (isOwn && ownNodeId && state.nodes.get(ownNodeId)?.address) || location?.host;
+
   const findPort = (each?: InstanceTemplate) =>
     each?.ports.find((port) => port.name === reference.port && port.static);
   // A port that an update adds is known before that update starts.
@@ -81,6 +86,7 @@ export function resolveReference(
   );
   const port = findPort(source);
   if (!host || !source || !port?.static) return null;
+
   const { application } = target;
   const sharesNetwork =
     application !== undefined &&
@@ -96,7 +102,7 @@ export function resolveReference(
     : formatReference(reference, host, port.static);
 }
 
-/** The first reference of a version that has never led anywhere, if there is one. */
+/** The version's first reference that has never been resolved, and cannot be resolved now. */
 export const findUnresolved = (
   state: ClusterState,
   version: Pick<ServiceVersion, 'settings' | 'template' | 'references'>,
@@ -105,7 +111,9 @@ export const findUnresolved = (
     (each) => !version.references?.[each.name] && resolveReference(state, version, each) === null,
   );
 
-/** The service with the current texts of its references, or the same object if nothing has changed. */
+/**
+ * The service with the current texts of its references, or the same object if nothing has changed.
+ */
 export function followReferences(state: ClusterState, given: Service, nowMs: number): Service {
   const service = withCurrentTexts(state, given, nowMs);
   const referenceUpdate = findNextUpdate(state, service, nowMs);
@@ -120,18 +128,21 @@ function withCurrentTexts(state: ClusterState, service: Service, nowMs: number):
     servedVersions.at(-1),
     getVersion(service).hold?.previous,
   ];
+
   const versions = service.versions.map((version) => {
     if (!startable.includes(version.number)) return version;
     let { references } = version;
     for (const each of version.template.addresses ?? []) {
       const [text, last] = [resolveReference(state, version, each), references?.[each.name]];
       if (text === null || text === last?.text) continue;
-      // An instance always has its own address right.
+      // A change of the service's own address outdates no instance, because each instance gets the
+      // address of its own node.
       const changedAt = last === undefined || each.service === service.id ? 0 : nowMs;
       references = { ...references, [each.name]: { text, changedAt } };
     }
     return references && references !== version.references ? { ...version, references } : version;
   });
+
   const isSame = versions.every((each, index) => each === service.versions[index]);
   return isSame ? service : { ...service, versions };
 }
@@ -144,7 +155,10 @@ function findChangeTime(service: Service, { version, createdAt }: Instance): num
   return changedAt > createdAt ? changedAt : null;
 }
 
-/** Whether the instance must be replaced now. One that has served waits for its service's turn. */
+/**
+ * Whether the instance must be replaced now because an address that it uses has changed. An
+ * instance that has been healthy is replaced only once its service's turn has begun.
+ */
 export function hasOutdatedReference(service: Service, instance: Instance): boolean {
   const changedAt = findChangeTime(service, instance);
   if (changedAt === null) return false;
@@ -167,11 +181,14 @@ function findNextUpdate(
   if (awaitsTurn(state, service) && (last?.isDone === false || isNext(state, service, nowMs)))
     return { startedAt: nowMs, isDone: false };
   if (last === undefined || last.isDone) return null;
+
   const instances = [...state.services.instancesOf(service.id).values()];
   const isReplaced =
     !instances.some((each) => hasOutdatedReference(service, each)) &&
     isFullyAvailable(state, service, nowMs);
-  // A service that does not recover must not leave the others with a wrong address for ever.
+
+  // The turn also ends at the progress deadline. Otherwise a service that does not recover would
+  // leave the services after it with a wrong address forever.
   const progressAt = instances
     .filter(({ restarts, status }) => restarts === 0 && status?.wasHealthy)
     .reduce((latest, { createdAt }) => Math.max(latest, createdAt), last.startedAt);
@@ -179,7 +196,10 @@ function findNextUpdate(
   return isReplaced || isStuck ? { ...last, isDone: true } : null;
 }
 
-/** Users of the same service take turns, each after its `dependsOn`. PERF: O(services). */
+/**
+ * Whether the service's turn may begin. Services that refer to the same target take turns, and each
+ * goes after the services in its `dependsOn`. PERF: O(services).
+ */
 function isNext(state: ClusterState, service: Service, nowMs: number): boolean {
   const { byId } = state.services;
   const listTargets = ({ versions }: Service): string[] =>
@@ -188,6 +208,7 @@ function isNext(state: ClusterState, service: Service, nowMs: number): boolean {
   for (const other of byId.values())
     if (other.referenceUpdate?.isDone === false && listTargets(other).some((id) => own.has(id)))
       return false;
+
   return !service.dependsOn?.some((id) => {
     const other = byId.get(id);
     return other && awaitsTurn(state, withCurrentTexts(state, other, nowMs));

@@ -1,4 +1,7 @@
-/* The node of an application with `singleNode` (docs/reference/placement-rules.md#applications-with-singlenode). */
+/*
+ * The node of an application with `singleNode`
+ * (docs/reference/placement-rules.md#applications-with-singlenode).
+ */
 import type { NodeId } from '../../model/ids.js';
 import { NO_VOLUMES, type TaskSpec } from '../../model/model.js';
 import { addAmounts, maxAmounts, NO_AMOUNTS, scaleAmounts } from '../../model/places.js';
@@ -37,7 +40,7 @@ export function getParts({ services, schedules }: ClusterState, name: string): A
   return parts;
 }
 
-/** The nodes that have its volumes, or the data of its writable mounts, sorted. */
+/** The nodes that have the application's volumes, or the data of its writable mounts, sorted. */
 export function listDataNodes(
   state: ClusterState,
   { services, tasks }: ApplicationParts,
@@ -50,6 +53,7 @@ export function listDataNodes(
   const nodeIds = volumes.flatMap((each) =>
     each.state === 'created' || each.isPinned ? each.nodeId : [],
   );
+
   for (const { settings, template } of members)
     if (findSingleWriterMount(template.task))
       nodeIds.push(...(state.services.byId.get(settings.id)?.dataNodeIds.slice(0, 1) ?? []));
@@ -78,6 +82,7 @@ export function listFittingNodes(
   const all = [...members.map(toSpec), ...runs];
   const hasVolumes = all.some(({ options }) => options.volumes.length > 0);
   const specs = all.map(toUnbound);
+
   const largestRun = runs.reduce(
     (max, each) => maxAmounts(max, toAmounts(toUnbound(each))),
     NO_AMOUNTS,
@@ -85,6 +90,7 @@ export function listFittingNodes(
   const needed = Object.entries(
     members.reduce((sum, each) => addAmounts(sum, getRoom(each)), largestRun),
   );
+
   const isOwn = ({ id, application }: Service): boolean => application === name || services.has(id);
   const taken = new Map<NodeId, typeof NO_AMOUNTS>();
   for (const other of state.services.byId.values()) {
@@ -94,6 +100,7 @@ export function listFittingNodes(
     for (const { nodeId, room } of id ? [{ nodeId: id, room: getRoom(getVersion(other)) }] : places)
       taken.set(nodeId, addAmounts(taken.get(nodeId), room));
   }
+
   const current = state.services.applicationNodes.get(name);
   const suits = (node: NodeEntry, spec: TaskSpec): boolean =>
     node.id === current
@@ -108,6 +115,7 @@ export function listFittingNodes(
     ),
   });
   const sum = (shares: readonly number[]): number => shares.reduce((a, b) => a + b, 0);
+
   return [...state.nodes.values()]
     .filter((node) => !isLeaving(node) && (!hasVolumes || node.volumes !== null))
     .filter((node) => specs.every((spec) => suits(node, spec)))
@@ -125,9 +133,9 @@ export function listFittingNodes(
 }
 
 /**
- * The node to which the service's application must go now, or null if it stays as it is. It follows
- * its data. Without data it leaves a node that drains, is lost, or cannot run a new version.
- * `accepts` can rule out a new node.
+ * The node to which the service's application must move now, or null if it stays. An application
+ * with data goes where that data is. An application without data leaves a node that is draining, is
+ * lost, or cannot run a new version. `accepts` can rule out a new node.
  */
 export function findApplicationMove(
   state: ClusterState,
@@ -136,15 +144,18 @@ export function findApplicationMove(
 ): NodeId | null {
   const { application, applicationNodeId: current } = service;
   if (application === undefined || current === undefined) return null;
+
   const node = current === null ? undefined : state.nodes.get(current);
   const hasDataElsewhere = volumesOf(getVersion(service).template.task).some(
     ({ name }) => (state.volumes.byName.get(name)?.nodeId ?? current) !== current,
   );
   if (!isLeaving(node) && !hasDataElsewhere && !isRollingOut(service)) return null;
+
   const parts = getParts(state, application);
   const dataNodeIds = listDataNodes(state, parts);
   if (dataNodeIds.length > 0)
     return dataNodeIds.some((id) => id === current) ? null : (dataNodeIds[0] as NodeId);
+
   if (node?.state === 'ready' && node.restarting) return null;
   const best = listFittingNodes(state, parts).find((id) => id === current || accepts(id));
   return best === undefined || best === current ? null : best;

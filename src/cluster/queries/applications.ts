@@ -12,8 +12,9 @@ export function getApplication(state: ClusterState, { options, own }: TaskSpec):
 }
 
 /**
- * Returns null if the scope may change the application: it covers the names that the application
- * gives, and all its services, whose private ports a new service could reach. PERF: O(services).
+ * Returns null if the scope may change the application. The scope must cover the names `NAME.*`. It
+ * must also cover all of the application's services, because a new service could reach their
+ * private ports. PERF: O(services).
  */
 export function checkApplication(
   state: ClusterState,
@@ -36,8 +37,8 @@ export const listTaskVolumes = (task: TaskSpec): string[] =>
   partsOf(task).flatMap(({ volumes }) => volumes ?? []);
 
 /**
- * The volumes that services and schedules mount, whether they exist or not. Each has the
- * application that mounts it, or is empty if none does. PERF: O(services + schedules).
+ * The volumes that services and schedules mount, whether the volumes exist or not. Each name maps
+ * to the application that mounts the volume, or to an empty string. PERF: O(services + schedules).
  */
 export function getVolumeClaims({ services, schedules }: ClusterState): Map<string, string> {
   const claims = new Map<string, string>();
@@ -46,6 +47,7 @@ export function getVolumeClaims({ services, schedules }: ClusterState): Map<stri
     for (const name of names)
       if (application >= (claims.get(name) ?? '')) claims.set(name, application);
   };
+
   for (const each of services.byId.values())
     add(listServiceVolumes(getVersion(each).template), each.application);
   for (const { task } of schedules.values()) add(listTaskVolumes(task), task.options.application);

@@ -23,10 +23,10 @@ import type { ClusterState, NodeEntry } from '../state/state.js';
 import { getLastAttemptHold, isOnLastAttempt } from './last-attempts.js';
 import { getInstanceLoad } from './services.js';
 
-/*
- * Decides which nodes a task avoids because they keep failing or have rejected it
- * (docs/decisions/attempts.md). It avoids a node only while a better one exists, so no task is ever
- * left without a node, and work that fails everywhere is not slowed.
+/**
+ * Decides which nodes a task avoids because they keep failing or have rejected the task
+ * (docs/decisions/attempts.md). A task avoids a node only while a better node exists. So no task is
+ * ever left without a node, and work that fails everywhere is not slowed.
  */
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
@@ -36,8 +36,9 @@ const SAME_VARIANT = 4;
 const HAS_REJECTED = 8;
 const MAX_CACHED_REQUIREMENTS = 256;
 /**
- * While other nodes have room, an outlier is tried after this many of their successes, and after
- * this time or as long as its fault has lasted.
+ * Even while other nodes have room, an outlier gets a trial task now and then. Its peers must have
+ * had TRIAL_SUCCESSES since its last start. Its last failure must also be TRIAL_MS ago, or as long
+ * ago as its fault has lasted if that is shorter.
  */
 const TRIAL_MS = 60_000;
 const TRIAL_SUCCESSES = 8;
@@ -54,6 +55,7 @@ export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
+
   const rate = findOutlier(node, task);
   const isClosed =
     rate !== undefined &&
@@ -69,7 +71,8 @@ function isKeptAway(
   rate: FailureRate,
 ): boolean {
   if (!('status' in task)) return false;
-  // A failure on a degraded node costs no attempt, but a bad input would hide a repair.
+  // A failure on a degraded node costs no attempt. But a task that has failed elsewhere may have a
+  // bad input, and its failure here would hide that the node has been repaired.
   if (isSlowed(rate) && (rate.isDegraded || isDegradable(rate)))
     return task.status.attempts.some((each) => isFailure(each) && each.nodeId !== node.id);
   return hasRule(state, 'lastAttemptHold')
@@ -99,7 +102,10 @@ export const hasBetterNode = (state: ClusterState, task: AnyTask, node: NodeEntr
 export const isPaced = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
   isSlowed(findOutlier(node, task)) && hasBetterNode(state, task, node);
 
-/** Why due tasks wait that some node could run: all are full, or one with room fails them. */
+/**
+ * Why due tasks are waiting although some node could run them. Either all nodes are full
+ * (`capacity`), or a node that has room keeps failing such tasks (`nodeSlowed`).
+ */
 export function getNodeReason(state: ClusterState, task: Requirements): 'capacity' | 'nodeSlowed' {
   for (const [rate, node] of state.health.outliers)
     if (
@@ -112,7 +118,10 @@ export function getNodeReason(state: ClusterState, task: Requirements): 'capacit
   return 'capacity';
 }
 
-/** Outliers that should get the task although other nodes have room, or they would never recover. */
+/**
+ * The outliers that should get the task as a trial, although other nodes have room. Without trials,
+ * an outlier could never recover.
+ */
 export const findNodesToTry = (
   { health, epoch, nowMs }: ClusterState,
   task: Requirements,
@@ -179,10 +188,14 @@ function some(nodes: Set<NodeEntry>, test: (node: NodeEntry) => boolean): boolea
 
 const anyOf = (nodes: Set<NodeEntry>): NodeEntry => nodes.values().next().value as NodeEntry;
 
-/** PERF: grouped, so that equal nodes are ruled out at once. */
+/**
+ * The ready nodes that suit the task. PERF: they are grouped by penalty and variant, so that a
+ * whole group can be ruled out at once.
+ */
 function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set<NodeEntry>[] {
   const requirements = withResources(task, PLACEMENT_OPTIONS.resources);
   const key = requirementsKey(requirements);
+
   let candidates = health.candidates.get(key);
   if (candidates === undefined) {
     candidates = { requirements, groups: new Map() };
@@ -192,10 +205,14 @@ function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set
     if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
     health.candidates.set(key, candidates);
   }
+
   return [...candidates.groups.values()].filter(({ size }) => size > 0);
 }
 
-/** Called after the node's health has changed. PERF: in an outage, that of every node does. */
+/**
+ * Called after the node's health has changed. PERF: this updates the cache instead of clearing it,
+ * because in an outage the health of every node changes.
+ */
 export function regroupCandidate({ health }: ClusterState, node: NodeEntry): void {
   for (const candidates of health.candidates.values())
     if ([...candidates.groups.values()].some((nodes) => nodes.delete(node)))

@@ -10,13 +10,16 @@ const FIRST = Number.MIN_SAFE_INTEGER;
 const LAST = Number.MAX_SAFE_INTEGER;
 
 /**
- * Orders unfinished tasks so that the cancel of one lets no later one start. Each task comes after
- * those that wait for it, and tasks that hold slots come last.
+ * Orders unfinished tasks for a bulk cancel, so that cancelling one task does not let another of
+ * them start. Suppose that B waits behind A in an ordered group. If A were cancelled first, B could
+ * start before its own cancel. So each task comes after the tasks that wait for it, and tasks that
+ * hold slots come last.
  */
 export class CancelOrder {
   /**
-   * The workflows and parents whose cancel frees slots, and the pending tasks that must follow them.
-   * No order is safe for these, so `walk` yields them in a row, to be cancelled while nothing starts.
+   * The workflows and parents whose cancel frees slots, and the pending tasks that must follow
+   * them. No order is safe for these, so `walk` yields them in a row, to be cancelled while nothing
+   * starts.
    */
   readonly together = new Set<TaskEntry>();
   readonly #state: ClusterState;
@@ -47,9 +50,10 @@ export class CancelOrder {
     const visited = new Set<TaskEntry>();
     /** The tasks of `path`. Workflows whose members wait for each other form a cycle. */
     const open = new Set<TaskEntry>();
-    /** The tasks of `together`, and others whose end could release one of those. */
+    /** The tasks of `together`, and other tasks whose end could let one of those start. */
     const deferred = new Set<TaskEntry>();
     const last: TaskEntry[] = [];
+
     for (const [, roots] of [...this.#byRank].sort(([a], [b]) => a - b)) {
       // The search is depth-first, without recursion because a chain can be very long. It passes
       // through tasks that are not selected, since those may end because of a selected one.
@@ -64,12 +68,14 @@ export class CancelOrder {
           visited.add(next);
           continue;
         }
+
         path.pop();
         const { task, waiters } = top;
         if (task === null) continue;
         open.delete(task);
         if (waiters.some((each) => deferred.has(each) || open.has(each))) deferred.add(task);
         if (!this.#selected.has(task)) continue;
+
         const isPending = task.status.state === 'pending';
         const stopsOthers = this.#stopsOthers(task);
         if (!isPending || busy.has(task.id) || this.#endsWithParent(task)) deferred.add(task);
@@ -78,11 +84,12 @@ export class CancelOrder {
         else last.push(task);
       }
     }
+
     yield* this.together;
     yield* last;
   }
 
-  /** The ids of the workflows and parents below which a task holds a slot. */
+  /** The ids of the workflows and parents that have a descendant which holds a slot. */
   *#findBusy(): Generator<null, Set<TaskId>> {
     const { nodes, tasks } = this.#state;
     const busy = new Set<TaskId>();
@@ -90,6 +97,7 @@ export class CancelOrder {
       const links = tasks.get(id)?.own.links;
       return links?.parent ?? links?.owner;
     };
+
     for (const node of nodes.values())
       for (const running of [...node.assigned.keys()]) {
         for (let id = getAbove(running); id && !busy.has(id); id = getAbove(id)) busy.add(id);
@@ -102,7 +110,9 @@ export class CancelOrder {
     return task.options.kind === 'workflow' || listOpenChildren(this.#state, task).length > 0;
   }
 
-  /** Whether it is a child of a task of `together`, whose cancel keeps it from starting. */
+  /**
+   * Whether the task's parent is in `together`. The parent's cancel keeps the child from starting.
+   */
   #endsWithParent({ own: { links } }: TaskEntry): boolean {
     const { tasks } = this.#state;
     const owner = links?.parent && tasks.get(links.parent)?.own.links?.owner;
@@ -110,21 +120,26 @@ export class CancelOrder {
     return !!parent && this.together.has(parent) && !parent.status.cancelRequested;
   }
 
-  /** Low priorities come first, because a task of a higher one may have reserved their node. */
+  /**
+   * Low priorities are cancelled first. A task with a higher priority may have reserved their node,
+   * so cancelling that task first would let them start.
+   */
   #getRank(task: TaskEntry): number {
     const state = this.#state;
     const node = state.graph.nodes.get(task.id);
     const workflow = node?.parent && state.tasks.get(node.parent.record.id);
-    // A workflow or a parent ends tasks of any priority, and a child brings its parent along.
+    // Cancelling a workflow or a parent ends tasks of any priority. A child goes last too, because
+    // the search visits its parent before it.
     if (this.#stopsOthers(task) || workflow?.own.links?.owner !== undefined) return LAST;
     const waitsForPlace = node !== undefined && node.waitingIndex >= 0;
     return waitsForPlace ? FIRST : task.options.priority;
   }
 
-  /** The tasks that the cancel of this one may release or end, the newest first. */
+  /** The tasks that may start or end when this task is cancelled, the newest first. */
   #listWaiters(task: TaskEntry): TaskEntry[] {
     const { tasks, graph } = this.#state;
     if (tasks.get(task.id) !== task) return [];
+
     const node = graph.nodes.get(task.id);
     const ids = [...this.#awaitEndOf(task)];
     for (const { id } of node?.workflow?.members ?? []) ids.push(id);
@@ -134,7 +149,9 @@ export class CancelOrder {
       for (const id of this.#awaitEndOf(tasks.get(entry.record.id) as TaskEntry)) ids.push(id);
     }
     const waiters = ids.flatMap((id) => tasks.get(id) ?? []);
-    // A waiter that is not selected ends with its workflow or parent, which so must go first too.
+
+    // A waiter that is not selected will end with its selected workflow or parent. So that ancestor
+    // must be cancelled before this task too.
     const own = this.#listAncestors(task);
     const ancestors = waiters
       .flatMap((each) => (this.#selected.has(each) ? [] : this.#listAncestors(each)))
@@ -154,7 +171,10 @@ export class CancelOrder {
     }
   }
 
-  /** The tasks that wait for its end: in its group, for its key, as dependents or as its parent. */
+  /**
+   * The tasks that wait for this task to end: the next in its group, the waiter for its key, its
+   * dependents and its parent.
+   */
   *#awaitEndOf(task: TaskEntry): Generator<TaskId> {
     const { queues, uniqueKeys, graph } = this.#state;
     const { unique, links } = task.own;

@@ -25,10 +25,12 @@ export function taskWithDates<View extends TaskSnapshot>(
   const { correctedMs = 0 } = view;
   if (correctedMs !== 0) delete view.correctedMs;
   if (clockSegments.length === 0) return view;
+
   const times: Record<TimeOption, number> = view;
   for (const name of TIME_OPTION_NAMES)
     if (times[name] !== 0) times[name] = toOptionDate(clockSegments, times[name], correctedMs);
   convertToDates(view, TASK_FIELDS, clockSegments);
+
   // The view shares its attempts with the state, which a read must not change.
   view.attempts = view.attempts.map((attempt) => ({ ...attempt }));
   for (const attempt of view.attempts) convertToDates(attempt, ATTEMPT_FIELDS, clockSegments);

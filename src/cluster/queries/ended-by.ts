@@ -7,7 +7,9 @@ import type { Reader } from './workflows.js';
 
 const MAX_READ_PACKS = 16;
 
-/** Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end. */
+/**
+ * Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end.
+ */
 export function findEndedBy(
   { state: { finished }, lookup }: Reader,
   cause: TaskId,
@@ -17,6 +19,7 @@ export function findEndedBy(
   const tasks: Task[] = [];
   const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
   let packs = 0;
+
   for (const head of finished.heads) {
     if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
     if (packs++ === MAX_READ_PACKS) return { tasks, next: head.first };

@@ -123,6 +123,7 @@ export class EventTail {
     const isComplete = this.#pack < log.last;
     const pack = log.pack(this.#pack, this.#lookup);
     if (pack === null) return [];
+
     const shared = log.shared(this.#pack)?.slice(this.#read, this.#read + max);
     const read =
       shared ??
@@ -131,6 +132,7 @@ export class EventTail {
     const found = read.filter(
       (event) => !isBefore(event, this.#position) && matchesEvent(event, this.#filter),
     );
+
     const last = read.at(-1);
     if (last !== undefined && !isBefore(last, this.#position))
       this.#position = { revision: last.revision, index: last.index + 1 };

@@ -8,8 +8,9 @@ import type { ClusterState } from '../state/state.js';
 export const MAX_SEARCHED_TASKS = 1000;
 
 /**
- * The longest wait among the group's due tasks, or 0. PERF: no index has that for each group, so this
- * looks at `maxTasks` tasks from the tops of its heaps, where those with the earliest places are.
+ * The longest wait among the group's due tasks, or 0. PERF: there is no index of waits by group, so
+ * this looks at only `maxTasks` tasks from the tops of the group's heaps, where the tasks with the
+ * earliest places are.
  */
 export function findLongestWait(
   { queues }: ClusterState,
@@ -30,7 +31,9 @@ export function findLongestWait(
 /** `heldGroups` begins with the groups that have been held for longest, so a few are enough. */
 const SAMPLE = { groups: 200, tasks: 16 };
 
-/** The named group with the longest wait, of those that their own limits or order hold back. */
+/**
+ * Among the named groups that their own limits or order hold back, the group with the longest wait.
+ */
 export function findMostHeldGroup(
   state: ClusterState,
   { heldGroups }: QueueEntry,
@@ -45,7 +48,10 @@ export function findMostHeldGroup(
   return found;
 }
 
-/** The tasks that count towards the concurrency of each of these groups. PERF: visits all running tasks. */
+/**
+ * The tasks that count towards the concurrency of each of these groups. PERF: visits all running
+ * tasks.
+ */
 export function collectActiveTasks(
   { nodes, revoked }: ClusterState,
   groups: readonly GroupEntry[],

@@ -40,6 +40,7 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
     { size: header.counts.value, read: valueRow },
     { size: header.unusedSignals > 0 ? header.counts.signal : 0, read: signalRow },
   ].map(({ size, read }, list) => ({ read, position: Math.min(size, before[list] ?? size) }));
+
   const rows: Row[] = [];
   let [visited, bytes] = [0, 0];
   for (const list of lists.toReversed())
@@ -49,6 +50,7 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
       visited++;
       bytes += plainBytes(row?.payload);
     }
+
   const open = reader.state.histories.listWaits(task.id).slice(-MAX_OPEN);
   return {
     checkpoints: rows.reverse().map((row) => toView(reader, row)),
@@ -69,6 +71,7 @@ function entryRow(reader: Reader, header: HistoryHeader, index: number): Row | n
   if (kind === 'failure' || kind === 'cancel')
     return { kind, name, at, endedAt: at, tries, elapsedMs, error };
   if (!isWait(kind)) return null;
+
   const row = { kind, name, at, until, workflowId, tries, elapsedMs, error };
   if (end === undefined) return row;
   const { entry: last, at: endedAt } = readEntry(reader, header, end);

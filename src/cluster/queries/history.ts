@@ -7,7 +7,10 @@ import { compressedBytes } from '../state/history/value-bytes.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { listMembers, type Reader, resultView } from './workflows.js';
 
-/** The unfinished workflows of a task's children. Older ones belong to a former task with its id. */
+/**
+ * The unfinished workflows of a task's children. Workflows that are older than the task are left
+ * out, because they belong to a former task with the same id.
+ */
 export const listOpenChildren = ({ histories }: ClusterState, task: Task): TaskEntry[] =>
   [...(histories.children.get(task.id) ?? [])].filter(
     ({ submitted }) => submitted.revision >= task.submitted.revision,
@@ -35,8 +38,8 @@ export function* listChildResults(reader: Reader, task: Task, name: string, [fro
 }
 
 /**
- * The children that the entry at `entryIndex` has started, for a parent that asks which have failed.
- * `result` is null for a child that had succeeded when the wait ended.
+ * The children that the entry at `entryIndex` has started, for a parent that asks which have
+ * failed. `result` is null for a child that had succeeded when the wait ended.
  */
 export function* listChildFailures(
   reader: Reader,
@@ -49,6 +52,7 @@ export function* listChildFailures(
   const { entry, workflowId } = readEntry(reader, header, entryIndex);
   const workflow = workflowId && findChildren(reader, task, workflowId);
   if (!workflow) return;
+
   const endedSeq = findRow(reader, header, 'children', entry.name)?.finishedSeq ?? Infinity;
   for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
     const counts = child?.status.state === 'succeeded' && child.status.finishedSeq <= endedSeq;
@@ -86,7 +90,10 @@ export function listUnusedSignals(reader: Reader, task: Task): [name: string, co
   return found.reverse();
 }
 
-/** What the idempotency keys of an unfinished task's steps begin with. No task id has a `~`. */
+/**
+ * The prefix of the idempotency keys of an unfinished task's steps. No task id contains a `~`, so
+ * the suffix for the generation cannot cause a collision.
+ */
 export function getStepKey({ tasks }: ClusterState, { id, own, status }: Task): string {
   const workflow = own.links?.parent && tasks.get(own.links.parent);
   const inherited = workflow?.own.links?.stepKey;
@@ -97,7 +104,9 @@ export function getStepKey({ tasks }: ClusterState, { id, own, status }: Task): 
 /** What reading one record counts towards the size of a page. */
 const READ_BYTES = 1024;
 
-/** Entries from index `from` on, then values. The page ends with the record that reaches `maxBytes`. */
+/**
+ * Entries from index `from` on, then values. The page ends with the record that reaches `maxBytes`.
+ */
 export function readHistory(
   reader: Reader,
   task: Task,
@@ -109,15 +118,18 @@ export function readHistory(
   const entries: HistoryEntry[] = [];
   const values: CheckpointValue[] = [];
   let bytes = 0;
+
   for (let index = from; index < header.length && bytes < maxBytes; index++) {
     const { entry } = readEntry(reader, header, index);
     entries.push(entry);
     bytes += READ_BYTES + compressedBytes(entry.payload);
   }
+
   for (let index = valuesFrom ?? valueCount; index < valueCount && bytes < maxBytes; index++) {
     const { at: _, ...value } = readRow(reader, header, 'value', index);
     values.push(value);
     bytes += READ_BYTES + compressedBytes(value.payload);
   }
+
   return { length: header.length, valueCount, entries, values };
 }

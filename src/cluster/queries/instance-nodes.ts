@@ -27,8 +27,9 @@ export function isLeftByInstance(
   node: NodeEntry,
   lookup: RecordLookup,
 ): boolean {
-  // A machine can be called `web-3` too. Unlike the worker of an instance, it can keep volumes.
+  // A machine can be named `web-3` too. But only a machine's worker can keep volumes.
   if (node.assigned.size > 0 || node.volumes !== null) return false;
+
   const ids = [...listInstanceIds(node.id)];
   if (ids.some((id) => state.tasks.get(id)?.options.kind === 'instance')) return false;
   return ids.some((id) => {

@@ -1,4 +1,8 @@
-/* How long a task keeps its last attempt from a failing node (docs/decisions/attempts.md#last-attempts). */
+/**
+ * Suppose that a task has one attempt left, and the only free node fails most such tasks. The task
+ * should then wait for a better node. This file decides how long that *hold* lasts
+ * (docs/decisions/attempts.md#last-attempts).
+ */
 import { attemptLimit } from '../../model/attempts.js';
 import type { Attempt, Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -8,24 +12,29 @@ import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** The longest wait while the peers complete nothing of the backlog. */
 const MAX_HOLD_MS = 3_600_000;
-/** A task of unknown length keeps this much time before its deadline, or this share if that is less. */
+/**
+ * If a task's run time is unknown, its hold ends `ms` before its deadline, or `share` of the
+ * remaining time before it if that is less.
+ */
 const UNKNOWN_RUN = { ms: 3_600_000, share: 0.9 };
-/** A task may take this many times as long as the last one on a peer. */
+/** A task is expected to run up to this many times as long as the last such task on a peer. */
 const RUN_TIME_MARGIN = 1.5;
 
 /** Whether the task has failed, and its next failure would be final. */
 export const isOnLastAttempt = (task: Task): boolean =>
   task.status.attempt + 1 >= attemptLimit(task) && task.status.attempts.some(isFailure);
 
-/** Until when the task stays off the node if a better one exists. 0 if it does not. */
+/** Until when the task stays off the node if a better node exists, or 0 if there is no hold. */
 export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEntry): ClusterTime {
   const rate = findOutlier(node, task);
   if (!rate || !hasRule(state, 'lastAttemptHold') || !failsMost(rate) || !isOnLastAttempt(task))
     return 0;
+
   const { attempts, retriedAt } = task.status;
   const failures = attempts.filter(isFailure);
   // A task with steps may have failed long ago, so only its last two failures count.
   const failingSince = Math.max(retriedAt, endOf(failures.at(-2) ?? failures[0]));
+
   const work = describeWork(task);
   const recoveredAt = node.recoveries?.find((each) => each.work === work)?.at ?? 0;
   // While peers get the work done, one lucky success must not bring all last attempts here.
@@ -34,7 +43,9 @@ export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEn
       ? recoveredAt > rate.lastFailedAt && !isSlowed(rate)
       : recoveredAt >= failingSince;
   if (hasRecovered) return 0;
-  // Other successes do not count: tasks that keep overtaking this one would hold it for ever.
+
+  // Only progress on the backlog extends the hold. If every success did, newer tasks that keep
+  // overtaking this task would hold it forever.
   const progress = rate.backlogProgress;
   const since = Math.max(retriedAt, endOf(failures.at(-1)), progress?.at ?? 0);
   const deadline = getDeadline(state, task);
@@ -42,6 +53,7 @@ export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEn
     ? 0
     : Math.min(UNKNOWN_RUN.ms, UNKNOWN_RUN.share * (deadline - since));
   const runMs = task.options.timeout || (progress ? RUN_TIME_MARGIN * progress.ranMs : unknownMs);
+
   return Math.min(
     // A node stays slowed only while its peers do the work, which may take more than an hour.
     isSlowed(rate) ? Number.POSITIVE_INFINITY : since + MAX_HOLD_MS,

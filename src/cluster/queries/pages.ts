@@ -58,7 +58,10 @@ export const ANY_TASK: TaskQuery = {
 
 export const getTaskTime = (task: Task): ClusterTime => task.status.finishedAt ?? task.submitted.at;
 
-/** Checks all but `text`: see `containsText`. It calls `read` only for a label, and last. */
+/**
+ * Checks every field of the filter except `text` (see `containsText`). A label is checked last,
+ * because only that check needs `read`.
+ */
 export function matches(filter: TaskQuery, task: Task, read: TextReader): boolean {
   const { state, nodeId, handler, key, label } = filter;
   const { run } = task;
@@ -100,9 +103,11 @@ export function containsText(
   const { attempts, result, revocation } = task.status;
   const { id, run, input } = task;
   const { unique, labels } = task.own;
+
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   const isInValue = (value: StoredValue | undefined): boolean =>
     typeof value === 'object' ? payloadContains(value) : has(value);
+
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
   if (run.type === 'handler' && (has(run.name) || isInValue(input))) return true;
   if (run.type === 'exec' && (has(run.argv.join(' ')) || has(run.cwd))) return true;
@@ -111,6 +116,7 @@ export function containsText(
     [run.image, run.entrypoint?.join(' '), run.command?.join(' '), run.cwd].some(has)
   )
     return true;
+
   const isInError = ({ reason, errors }: (typeof attempts)[number]): boolean =>
     has(reason) || (errors.length > 0 && has(formatErrorChain({ error: reason, errors })));
   if (attempts.some(isInError) || has(revocation?.reason)) return true;
@@ -143,10 +149,13 @@ export function filterHashes({ handler, key, label }: TaskQuery): number[] {
 }
 
 /**
- * Lists unfinished tasks, if the filter allows to find them without a scan of the backlog: by
- * unique key, by kind, as retrying, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of
- * submission or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks,
- * too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts). Ignores `text`.
+ * Lists unfinished tasks from an index in memory, without a scan of the backlog. That is possible
+ * for a filter by unique key, by kind, for retrying tasks, or for tasks on nodes. Returns at most
+ * `limit` tasks after queuedSeq `from`, in order of submission or, with `newestFirst`, in reverse.
+ * Ignores `text`.
+ *
+ * Returns null if no index covers the filter. The tasks are then listed from the records
+ * (src/manager/api/handlers/list-tasks.ts).
  */
 export function listFromIndex(
   state: ClusterState,
@@ -159,6 +168,7 @@ export function listFromIndex(
   const sign = newestFirst ? -1 : 1;
   const page: Task[] = [];
   if (limit <= 0 || (filter.state !== null && FINISHED.has(filter.state))) return page;
+
   const add = (task: Task): void => {
     if ((task.queuedSeq - from) * sign <= 0) return;
     const last = page[limit - 1];
@@ -170,11 +180,13 @@ export function listFromIndex(
     insert(page, task, sign);
     if (page.length > limit) page.pop();
   };
+
   if (filter.key !== null) {
     for (const id of state.uniqueKeys.getUnfinished(filter.key, state.queues.classes.values()))
       add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
+
   if (filter.kind === 'workflow' || filter.kind === 'instance') {
     const index = filter.kind === 'workflow' ? state.graph.workflows : state.services.instances;
     for (const id of index.keys()) {
@@ -184,6 +196,7 @@ export function listFromIndex(
     }
     return page;
   }
+
   if (
     filter.kind === 'job' &&
     filter.queue !== null &&
@@ -191,12 +204,14 @@ export function listFromIndex(
   )
     return page;
   if (filter.handler !== null && !hasHandler(state, filter)) return page;
+
   const retrying = filter.isRetrying === true ? findRetryingSets(state, filter) : null;
   if (retrying !== null) {
     for (const tasks of retrying)
       for (const task of newestFirst ? [...tasks].reverse() : tasks) add(task);
     return page;
   }
+
   if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
     return null;
   for (const node of state.nodes.values())

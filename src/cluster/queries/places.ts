@@ -74,10 +74,11 @@ export function findVersionNodes(state: ClusterState, service: Service): NodeId[
   return (service.places ?? []).map(({ nodeId }) => nodeId).filter((id) => open.has(id));
 }
 
-/** The node of a service with one replica, or null. While it moves, that is where it serves. */
+/** The node of a service with one replica, or null. During a move, this is the node that serves. */
 export function findReplicaNode(state: ClusterState, service: Service): NodeId | null {
   const nodeIds = (service.places ?? []).map(({ nodeId }) => nodeId);
   if (nodeIds.length < 2) return nodeIds[0] ?? null;
+
   const all = observeAll(state, service.id);
   const has = (id: NodeId, test: (each: ObservedInstance) => boolean): number =>
     Number(all.some((each) => each.nodeId === id && test(each)));
@@ -101,9 +102,9 @@ interface Site {
   readonly node: NodeEntry | undefined;
   readonly before: ReplicaPlaces | undefined;
   readonly instances: readonly ObservedInstance[];
-  /** For each need, how many of its places could have that version. */
+  /** For each Need, how many of the places on this node could hold that version. */
   readonly fitting: readonly number[];
-  /** The number of its places that have an instance which is not stopping, and of the others. */
+  /** A place is `occupied` if it has an instance that is not stopping, and otherwise `vacant`. */
   readonly occupied: number;
   vacant: number;
 }
@@ -113,8 +114,9 @@ const count = (all: readonly ObservedInstance[], ...states: ObservedInstance['st
 
 /**
  * The places that a service should have, sorted by node. Each instance that has a node has a place
- * there. A place without one stays while a replica needs it. `added` asks for a new place on each of
- * these nodes. PERF: O(instances + places), and O(tasks) for each node whose room changes.
+ * there. A place without an instance stays while a replica needs it. `added` asks for a new place
+ * on each of these nodes. PERF: O(instances + places), and O(tasks) for each node whose room
+ * changes.
  */
 export function findPlaces(
   state: ClusterState,
@@ -122,11 +124,13 @@ export function findPlaces(
   added: readonly NodeId[] = [],
 ): ReplicaPlaces[] {
   if (service.isRemoving) return [];
+
   const all = observeAll(state, service.id);
   const needs = listNeeds(service, all);
   const byNode = groupBy(all, (each) => each.nodeId);
   const additions = groupBy(added, (nodeId) => nodeId);
   const stored = new Map(service.places?.map((each) => [each.nodeId, each]));
+
   const nodeIds = [...new Set([...stored.keys(), ...byNode.keys(), ...added])];
   const sites = nodeIds
     .filter((nodeId) => nodeId !== null)
@@ -143,6 +147,7 @@ export function findPlaces(
       const fitting = needs.map((need) => countFitting(state, service, site, need, wanted));
       return { ...site, fitting, occupied, vacant: Math.max(occupied, ...fitting) - occupied };
     });
+
   dropSurplus(service, needs, sites);
   return sites.flatMap((site) => toPlaces(service, needs, site) ?? []);
 }
@@ -175,7 +180,8 @@ function countFitting(
   const { replicas } = version.settings;
   const dataNodeIds = getDataNodeIds(service, version).slice(0, replicas ?? 0);
   if (dataNodeIds.length === replicas && !dataNodeIds.includes(nodeId)) return 0;
-  // A writer collects its room before its volume is created.
+
+  // Ignore volumes that will be created for this writer, because a writer gets its room first.
   const uses = spec.options.volumes.filter(
     ({ name, readOnly }) => volumes.byName.has(name) || readOnly || !settings.autoCreateVolumes,
   );
@@ -183,6 +189,7 @@ function countFitting(
   // A removed node may return, and a replica with data there waits for that.
   const hasData = uses.length > 0 || dataNodeIds.includes(nodeId);
   if (node === undefined ? !hasData : !matches(node, spec)) return 0;
+
   const countWithin = (getLimit: (key: string) => number): number =>
     Object.entries(amounts).reduce(
       (min, [key, amount]) => Math.min(min, Math.max(0, Math.floor(getLimit(key) / amount))),
@@ -193,6 +200,7 @@ function countFitting(
   // A worker that stops declares no capacity.
   if (node === undefined || isLeaving(node) || (inOwnRoom === max && node.kept === null))
     return inOwnRoom;
+
   const others = getInstanceLoad(node, service.id);
   return countWithin((key) => {
     const left = getCapacity(node, key) - getUsed(others, key);
@@ -206,9 +214,11 @@ function dropSurplus(service: Service, needs: readonly Need[], sites: readonly S
     for (const site of sites) site.vacant = site.occupied > 0 ? 0 : Math.min(site.vacant, 1);
     return;
   }
+
   const isUpdating = needs.length > 1 && isRollingOut(service);
   const counts = isUpdating ? needs.map(({ version }) => version.settings.replicas ?? 0) : [];
   const replicas = service.replicas && Math.max(service.replicas, ...counts);
+
   const sum = (some: readonly Site[], get: (site: Site) => number): number =>
     some.reduce((total, site) => total + get(site), 0);
   const countRunning = ({ instances, node }: Site): number =>
@@ -226,6 +236,7 @@ function dropSurplus(service: Service, needs: readonly Need[], sites: readonly S
       left -= site.vacant;
     }
   };
+
   const isUsable = ({ node, fitting }: Site): boolean => !isLeaving(node) && fitting[0] !== 0;
   const usable = sites.filter(isUsable);
   const others = sites.filter((site) => !isUsable(site));
@@ -233,8 +244,10 @@ function dropSurplus(service: Service, needs: readonly Need[], sites: readonly S
   const spare =
     (isUpdating ? service.update.maxSurge : 0) +
     Number(sites.some(({ instances }) => instances.some(isFailing)));
+
   keep(usable, replicas + spare - sum(usable, countRunning));
-  // The others stay until their replicas run elsewhere, and until no rollback can need them.
+  // Places on nodes that the desired version cannot use stay until their replicas run elsewhere,
+  // and until no rollback can need them.
   keep(others, replicas - sum(isUpdating ? others : sites, countRunning));
 }
 
@@ -243,9 +256,11 @@ function toPlaces({ id }: Service, needs: readonly Need[], site: Site): ReplicaP
   const wanted = occupied + Math.max(vacant, count(instances, 'pending'));
   const replicas = Math.max(occupied, Math.min(wanted, Math.max(...fitting)));
   if (replicas === 0) return null;
+
   const room = needs
     .map(({ amounts }, index) => scaleAmounts(amounts, Math.min(replicas, fitting[index] ?? 0)))
     .reduce((a, b) => maxAmounts(a, b), NO_AMOUNTS);
+
   let owned = subtractAmounts(before?.room, before?.awaited);
   if (node !== undefined && hasAmounts(subtractAmounts(room, owned))) {
     const used = sumInstances(node).get(id);
@@ -256,6 +271,7 @@ function toPlaces({ id }: Service, needs: readonly Need[], site: Site): ReplicaP
     );
     owned = isFree ? room : maxAmounts(owned, used);
   }
+
   const awaited = subtractAmounts(room, owned);
   return { nodeId, replicas, room, ...(hasAmounts(awaited) && { awaited }) };
 }

@@ -12,7 +12,7 @@ import { findStartBlocker } from '../state/queues/start-blockers.js';
 import type { ClusterState } from '../state/state.js';
 import { countDesired, observeAll } from './services.js';
 
-/** Which of two tasks may have a node first: any instance, and else the higher priority. */
+/** Decides which of two tasks gets a node first. An instance outranks every priority. */
 export const rankOf = ({
   kind,
   priority,
@@ -36,6 +36,7 @@ export function isSurge(
 ): boolean {
   const service = options.kind === 'instance' && state.services.byId.get(options.serviceId);
   if (!service) return false;
+
   const present = observeAll(state, service.id).filter((each) =>
     each.state === 'pending' ? hasRoom(each.instance) : PRESENT_STATES.includes(each.state),
   );
@@ -89,6 +90,7 @@ export function foreseeNode(
     losesInstance ||= task.options.kind === 'instance';
   }
   if (!losesInstance) return { node, load };
+
   const assigned = new Map([...node.assigned].filter(([, task]) => !isEnding(task)));
   return { node: { ...node, kept: findKeptRoom(state, { id: node.id, assigned }) }, load };
 }

@@ -17,7 +17,9 @@ import { getQueueSettings } from '../state/queues/queue-table.js';
 import { findQueueBlocker } from '../state/queues/start-blockers.js';
 import type { ClusterState } from '../state/state.js';
 
-/** A task with a nearer deadline is not prefetched, so that the wait on a worker cannot cross it. */
+/**
+ * A task with a nearer deadline is not prefetched, so that the wait on a worker cannot cross it.
+ */
 const MIN_TIME_TO_DEADLINE_MS = 60_000;
 /** A task in a deeper tree of workflows and children is not prefetched, which bounds the check. */
 const MAX_ANCESTORS = 8;
@@ -67,6 +69,7 @@ function isLimited({ queues }: ClusterState, task: TaskSpec): boolean {
 function isBoundByLineage({ tasks }: ClusterState, task: TaskSpec, nowMs: ClusterTime): boolean {
   const isNear = (at: ClusterTime): boolean => at !== 0 && at < nowMs + MIN_TIME_TO_DEADLINE_MS;
   if (isNear(task.own.startDeadline)) return true;
+
   let each: TaskSpec | undefined = task;
   for (let depth = 0; each !== undefined; depth++) {
     const workflow = workflowOf(each);
@@ -82,8 +85,8 @@ export const declaresPrefetch = ({ capabilities }: NodeEntry): boolean =>
   capabilities?.features?.includes(PREFETCH_FEATURE) === true;
 
 /**
- * Whether the node may have more tasks than slots. With a preemptible job it may not, because a
- * preemption would count the prefetched tasks, and stop more jobs than necessary.
+ * Whether the node may have more tasks than slots. A node with a preemptible job may not, because a
+ * preemption would count the prefetched tasks, and would stop more jobs than necessary.
  */
 export function acceptsPrefetched(state: ClusterState, node: NodeEntry): boolean {
   if (!hasRule(state, 'prefetching') || !declaresPrefetch(node)) return false;
@@ -115,7 +118,10 @@ export const canPrefetchOn = (node: NodeEntry, task: Requirements, load: NodeLoa
   findOutlier(node, task) === undefined &&
   lacksOnlySlots(node, task, load);
 
-/** Whether a prefetched task must not start any more, because of a cancel, drain, pause, hold or new limit. */
+/**
+ * Whether a prefetched task must not start any more, because of a cancel, drain, pause, hold or new
+ * limit.
+ */
 export const mustBeHandedBack = (state: ClusterState, task: TaskEntry, node: NodeEntry): boolean =>
   task.status.prefetch === 'waiting' &&
   (node.state !== 'ready' ||
@@ -124,7 +130,9 @@ export const mustBeHandedBack = (state: ClusterState, task: TaskEntry, node: Nod
     (task.lane?.group.heldUntil ?? 0) > state.nowMs ||
     isLimited(state, task));
 
-/** How many tasks of the node wait there for a slot. PERF: O(1) unless it has more tasks than slots. */
+/**
+ * How many tasks of the node wait there for a slot. PERF: O(1) unless it has more tasks than slots.
+ */
 export function countPrefetched({ used, capacity, assigned }: NodeEntry): number {
   const excess = used.slots - capacity.slots;
   if (excess <= 0) return 0;

@@ -1,4 +1,8 @@
-/* Where a version must be tried out before something that cannot be undone: a stop or a migration. */
+/**
+ * A *preflight* checks that a node can run a new version, before the rollout does something that
+ * cannot be undone, such as stopping an old instance or running a migration. This file decides
+ * which nodes need a preflight.
+ */
 import type { NodeId } from '../../model/ids.js';
 import {
   getDataNodeIds,
@@ -41,12 +45,13 @@ function listRequiredNodes(state: ClusterState, service: Service): NodeId[] {
   const version = getVersion(service);
   const { hold, template } = version;
   const willMigrate = hold !== undefined && template.beforeRollout !== undefined;
-  // `beforeRollout` may install a program, so that is looked for afterwards.
+  // `beforeRollout` may install the program, so a program is checked only after that task.
   if (service.isRemoving || (willMigrate && template.task.run.type === 'exec')) return [];
   const isSettled = ['complete', 'rolledBack'].includes(service.rollout.state);
   if (isSettled && !template.task.exclusive) return [];
+
   const isAtStake = ({ instance, state: phase, nodeId }: ObservedInstance): boolean => {
-    // A held version waits also while the old one is being replaced after a crash.
+    // For a held version, an old instance counts even while it is being replaced after a crash.
     if (hold ? phase === 'unknown' || nodeId === null : phase !== 'healthy') return false;
     if (instance.version === version.number)
       return template.task.exclusive === true && isDraining(state, nodeId);
@@ -55,22 +60,28 @@ function listRequiredNodes(state: ClusterState, service: Service): NodeId[] {
   };
   const atStake = service.replicas === 0 ? [] : observeAll(state, service.id).filter(isAtStake);
   if (atStake.length === 0 && !willMigrate) return [];
+
   const used = new Set(atStake.map(({ nodeId }) => nodeId));
   const fitting = findFittingNodes(state, service);
   const placed = new Set(service.places?.map(({ nodeId }) => nodeId));
   const isWanted = (id: NodeId): boolean =>
     used.has(id) || (placed.has(id) && !isExempt(state, service, id));
   const own = fitting.filter(isWanted);
+
   if (own.length > 0 && used.size > 0 && mayMoveForRoom(service)) {
     const spec = toInstanceSpec(service, version);
     const next = fitting.find((id) => canPlace(state.nodes.get(id) as NodeEntry, spec));
     if (next !== undefined && !own.includes(next)) own.push(next);
   }
-  // Without a place, any node may get the replacement. For the digest, one is enough.
+
+  // If none of the service's own nodes fits, any fitting node may get the replacement, so all are
+  // checked. If no instance is at stake, one node is enough to find the image's digest.
   return own.length > 0 ? own : fitting.slice(0, used.size > 0 ? undefined : 1);
 }
 
-/** Whether a replica waits for room, and would stop for that of a node on which it has no place. */
+/**
+ * Whether a replica that waits for room could be stopped, to move to a node where it has no place.
+ */
 function mayMoveForRoom(service: Service): boolean {
   const { replicas, update, places = [] } = service;
   if (replicas === null || update.maxUnavailable === 0) return false;
@@ -95,7 +106,10 @@ export function listUncheckedNodes(state: ClusterState, service: Service): NodeI
   return required.filter((id) => !nodeIds.has(id));
 }
 
-/** Its task if that is unfinished. A salvage may have ended it without the service's knowledge. */
+/**
+ * The preflight's task if it is unfinished, or null. A salvage may have ended the task without
+ * updating the service.
+ */
 export function findPreflightTask(
   { tasks }: ClusterState,
   service: Service,
@@ -105,7 +119,10 @@ export function findPreflightTask(
   return task?.options.serviceId === service.id ? task : null;
 }
 
-/** Whether a node works on a preflight of the desired version. That has time limits of its own. */
+/**
+ * Whether a node is running a preflight of the desired version. A preflight has its own time
+ * limits.
+ */
 export const isPreflightRunning = (state: ClusterState, service: Service): boolean =>
   (service.preflights ?? []).some((each) => {
     const status = findPreflightTask(state, service, each)?.status;
@@ -118,7 +135,9 @@ export interface PreflightChange {
   readonly forget: Preflight[];
 }
 
-/** Returns null if nothing is to be done. `isWaiting`: the version waits for something else first. */
+/**
+ * Returns null if nothing is to be done. `isWaiting`: the version waits for something else first.
+ */
 export function planPreflights(
   state: ClusterState,
   service: Service,
@@ -127,6 +146,7 @@ export function planPreflights(
 ): PreflightChange | null {
   const { preflights = [], version, rollout, isRemoving } = service;
   const missing = new Set(isWaiting ? [] : listRequiredNodes(state, service));
+
   const change: PreflightChange = { start: [], cancel: [], forget: [] };
   let unfinished = 0;
   for (const each of preflights) {
@@ -143,6 +163,7 @@ export function planPreflights(
     else if (getRestartTime({ ...each, failedAt: each.finishedAt }) <= nowMs)
       change.start.push(each.nodeId);
   }
+
   const start = [...change.start, ...missing].slice(0, MAX_UNFINISHED - unfinished);
   const count = start.length + change.cancel.length + change.forget.length;
   return count === 0 ? null : { ...change, start };
@@ -154,6 +175,7 @@ export function describePreflight(state: ClusterState, service: Service): string
     (each) => each.state !== 'passed' && each.version === service.version,
   );
   if (awaited === undefined) return null;
+
   const status = findPreflightTask(state, service, awaited)?.status;
   const reason = service.failures.find(({ instanceId }) => instanceId === awaited.taskId)?.reason;
   const detail =

@@ -30,7 +30,10 @@ interface Server {
   )[];
 }
 
-/** Whether its host name, with this port or else with some port, leads to it from every node. */
+/**
+ * Whether every node can reach the service by its host name, on `port` or, if that is not given, on
+ * some port.
+ */
 export const worksOnEveryNode = ({ replicas = 1, mode, ports = [] }: Server, port?: string) =>
   mode === 'global' ||
   replicas === null ||
@@ -57,14 +60,16 @@ function listUsedAddresses(template: InstanceTemplate): string[][] {
 }
 
 /**
- * The ids in `dependsOn` that are containers in the service's network, and that have no port for
- * other nodes, or that the service names by an address which works only on their own nodes. One
- * that is not placed anywhere is left out.
+ * The ids in `dependsOn` that the service can reach only from the same node. These are containers
+ * in the service's network that have no port for other nodes, or that the service names by an
+ * address which works only on their own nodes. A dependency that is not placed anywhere is left
+ * out.
  */
 export function listPrivateDependencies({ services }: ClusterState, service: Service): string[] {
   const { application, dependsOn = [] } = service;
   const { template } = getVersion(service);
   if (!application || !joinsNetwork(template.task.run)) return [];
+
   return dependsOn.filter((id) => {
     const other = services.byId.get(id);
     if (other?.application !== application || !other.places?.length) return false;

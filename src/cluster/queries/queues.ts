@@ -24,7 +24,7 @@ export function collectQueueNames({ queues, paused, finished }: ClusterState): S
   return names;
 }
 
-/** The same, sorted. */
+/** Like `collectQueueNames`, but sorted. */
 export const listQueueNames = (state: ClusterState): string[] =>
   [...collectQueueNames(state)].sort();
 
@@ -83,8 +83,10 @@ function countReasons(
   const { pending, scheduled, backoff, suspended } = queue.counts;
   const dependency = pending - scheduled - backoff - suspended - queue.due.size;
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
+
   const blocker = findQueueBlocker(state, queue, nowMs);
   if (blocker !== null) return { ...reasons, [blocker.reason]: queue.due.size };
+
   const nodeReason = (of: SchedulingClass) =>
     isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
   let quarantined = queue.due.size;
@@ -94,6 +96,7 @@ function countReasons(
     reasons.limit += heldByGroup;
     if (placeable > heldByGroup) reasons[nodeReason(schedulingClass)] += placeable - heldByGroup;
   }
+
   if (quarantined > 0)
     for (const task of state.queues.quarantined.items)
       if (task.schedulingClass.queueEntry === queue)
@@ -114,6 +117,7 @@ export function countDemand(state: ClusterState, name: string, nowMs: ClusterTim
   if (queue === undefined) return 0;
   const { active, due, heldUntil, settings } = queue;
   if (due.size === 0 || isPaused(state.paused, name)) return active;
+
   const allowed = heldUntil > nowMs ? 0 : countAllowed(settings, queue, NO_CHANGES, nowMs);
   const starts = allowed > 0 ? Math.min(allowed, due.size - countHeldByGroups(queue, nowMs)) : 0;
   return Math.max(1, active + starts);
@@ -130,6 +134,7 @@ function countHeldByGroups({ classes, settings }: QueueEntry, nowMs: ClusterTime
     for (const { group } of openLanes.items.slice(0, MAX_COUNTED_GROUPS - open.size))
       open.add(group);
   }
+
   for (const group of open) {
     const allowed = countAllowed(getGroupLimits(settings, group.name), group, NO_CHANGES, nowMs);
     held += Math.max(0, group.due - allowed);

@@ -42,6 +42,7 @@ export function selectPurge(
   const slice: PurgeSlice = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, 1);
   let isPrefix = head === findHead(finished, 1, 1);
+
   for (let packs = 0, groups = 0; head !== null; head = findHead(finished, head.last + 1, 1)) {
     if (slice.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
       return { ...slice, next: head.first };
@@ -50,6 +51,7 @@ export function selectPurge(
       isPrefix = false;
       continue;
     }
+
     packs++;
     const pack = readPack(finished, head.first, lookup);
     for (let seq = head.first; seq <= head.last; seq++) {
@@ -89,6 +91,7 @@ export function computeExcess(
   for (const [index, [queue, counts]] of queues.entries()) {
     const kept = Math.min(sumOutcomes(counts), Math.floor(remaining / (queues.length - index)));
     remaining -= kept;
+
     const over = sumOutcomes(counts) - kept;
     const succeeded = Math.min(over, counts.succeeded);
     const cancelled = Math.min(over - succeeded, counts.cancelled);

@@ -22,6 +22,7 @@ export function findRetryCause(reader: Reader, id: TaskId): RetryCause | null {
   const { tasks, histories } = reader.state;
   const task = tasks.get(id);
   if (task === undefined || !task.schedulingClass.queueEntry.retrying.has(task)) return null;
+
   const last = task.status.attempts.at(-1);
   const nodeId = last?.nodeId ?? null;
   if (last !== undefined && awaitsRetry(task)) {
@@ -34,6 +35,7 @@ export function findRetryCause(reader: Reader, id: TaskId): RetryCause | null {
       nodeId,
     };
   }
+
   const { index, name } = histories.listWaits(id).findLast(isStepRetry) as OpenWait;
   const { entry, at } = readEntry(reader, headerOf(task), index);
   return { step: name, error: entry.error || 'failed', errors: [], failedAt: at, nodeId };

@@ -1,4 +1,7 @@
-/* What a new version of a service waits for: its `dependsOn`, its preflights, and its `beforeRollout`. */
+/*
+ * What a new version of a service waits for: its `dependsOn`, its preflights, and its
+ * `beforeRollout`.
+ */
 import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { findUnresolved } from './addresses.js';
@@ -17,7 +20,7 @@ export function findBeforeRollout({ tasks }: ClusterState, service: Service): Ta
   return task && task.options.serviceId === service.id ? task : null;
 }
 
-/** Whether the rollout of the desired version has failed before that had an instance. */
+/** Whether the desired version's rollout has failed at its gate, before it had any instance. */
 export const hasFailedAtGate = (service: Service): boolean =>
   service.rollout.state === 'failed' && getVersion(service).hold !== undefined;
 
@@ -41,7 +44,10 @@ function checkDependency(state: ClusterState, id: string): DependencyProblem | n
   return isComing ? 'is being rolled out' : 'has no healthy instance';
 }
 
-/** How the rollout of a version stands. A newer version takes the place of an unfinished one. */
+/**
+ * Why the rollout of a dependency's version has not succeeded, or null if there is nothing to wait
+ * for. If a newer version has replaced the unfinished version, the newer version's rollout counts.
+ */
 function getOutcome(service: Service | undefined, version: number) {
   if (service === undefined || service.isRemoving) return 'was removed';
   const { state, failure } = service.rollout;
@@ -52,7 +58,10 @@ function getOutcome(service: Service | undefined, version: number) {
   return state === 'progressing' && hasWork ? 'is being rolled out' : null;
 }
 
-/** The first of the rollouts that were applied with the desired version to fail or else to go on. */
+/**
+ * Looks at the rollouts of the dependencies that were applied together with the desired version.
+ * Returns the first that went wrong, or else the first that is still in progress, or null.
+ */
 function findAwaitedRollout({ services }: ClusterState, service: Service) {
   const open = (getVersion(service).hold?.appliedWith ?? []).flatMap(({ id, version }) => {
     const problem = getOutcome(services.byId.get(id), version);
@@ -74,17 +83,22 @@ export function findFailedDependency(state: ClusterState, service: Service): str
 export function findAwaitedService(state: ClusterState, service: Service) {
   const rollout = findAwaitedRollout(state, service);
   if (rollout !== null) return rollout;
+
   for (const id of service.dependsOn ?? []) {
     const problem = checkDependency(state, id);
     if (problem !== null) return { id, problem };
   }
+
   const unknown = findUnresolved(state, getVersion(service));
   return unknown
     ? { id: unknown.service, problem: 'has no address yet, because it is not placed on a node' }
     : null;
 }
 
-/** Whether it waits for itself. `apply` rejects a cycle, but not one of two simultaneous files. */
+/**
+ * Whether the service waits for itself through its dependencies. Applying a file rejects a cycle,
+ * but two files that are applied at the same time can still form one.
+ */
 export function isInCycle(state: ClusterState, service: Service): boolean {
   const seen = new Set<Service>();
   let each: Service | undefined = service;
@@ -95,7 +109,9 @@ export function isInCycle(state: ClusterState, service: Service): boolean {
   return each === service;
 }
 
-/** What to do now about the gate of the desired version or about a `beforeRollout` task, or null. */
+/**
+ * What to do now about the gate of the desired version or about a `beforeRollout` task, or null.
+ */
 export function findGateAction(
   state: ClusterState,
   service: Service,
@@ -107,6 +123,7 @@ export function findGateAction(
     const isObsolete = task.id !== gate?.taskId && task.status.state === 'pending';
     return (isObsolete || service.isRemoving) && !task.status.cancelRequested ? 'cancelTask' : null;
   }
+
   if (service.isRemoving || gate?.taskId !== null) return null;
   if (findAwaitedService(state, service) !== null) return null;
   if (listUncheckedNodes(state, service).length > 0 || lacksNode(state, service)) return null;
@@ -131,6 +148,7 @@ export function findPreflightChange(state: ClusterState, service: Service, nowMs
 export function describeRolloutGate(state: ClusterState, service: Service): string | null {
   const { hold: gate } = getVersion(service);
   if (gate === undefined) return describePreflight(state, service);
+
   const waits = `version ${service.version} waits for`;
   const task = findBeforeRollout(state, service);
   if (task !== null) {
@@ -138,6 +156,7 @@ export function describeRolloutGate(state: ClusterState, service: Service): stri
     const advice = task.status.state === 'pending' ? 'explain' : 'logs';
     return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: quorate ${advice} ${task.id}`;
   }
+
   if (gate.taskId !== null)
     return `the beforeRollout task ${gate.taskId} has not succeeded: apply the service again to retry it`;
   const awaited = findAwaitedService(state, service);

@@ -59,6 +59,7 @@ const listParts = (route: ServiceRoute | null): string[] =>
 /** The claims of a service, by the part of its route. */
 function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, RouteClaim> {
   if (routeClaims !== undefined) return new Map(routeClaims.map((each) => [each.part, each]));
+
   // The service has not changed since cluster version 4, so its versions are all that is known.
   const claims = new Map<string, RouteClaim>();
   let previous = new Set<string>();
@@ -71,9 +72,10 @@ function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, R
   return claims;
 }
 
-/** Returns the service with the claims that it has after a change. Call it before that is stored. */
+/** Returns the service with its claims after a change. Call this before the change is stored. */
 export function withRouteClaims(state: ClusterState, service: Service): Service {
   if (service.routeClaims === undefined && !hasRoute(service)) return service;
+
   const { services, nowMs: at, revision } = state;
   const { id, version, stableVersion, servedVersions, versions } = service;
   const inUse = new Set([version, stableVersion ?? servedVersions.at(-1)]);
@@ -81,6 +83,7 @@ export function withRouteClaims(state: ClusterState, service: Service): Service 
   const parts = versions.flatMap(({ number, settings }) =>
     inUse.has(number) ? listParts(settings.route) : [],
   );
+
   const before = services.byId.get(id);
   const claims = before && getClaims(before);
   const toClaim = (part: string): RouteClaim => {
@@ -99,7 +102,7 @@ export interface Contender {
   readonly route: ServiceRoute;
   /** Undefined if the service is not stored yet. */
   readonly stored: Service | undefined;
-  /** Whether it is being removed, and serves no more. */
+  /** Whether the service is being removed, and has stopped serving. */
   readonly hasLeft?: boolean;
 }
 
@@ -122,7 +125,7 @@ export function listContenders(state: ClusterState): Contender[] {
 
 /** What a service gets of one of its matches. */
 export interface Share {
-  /** The entry points on which it gets the match. If there are none, it has lost the match. */
+  /** The entry points on which the service gets the match. Empty if it has lost the match. */
   readonly entryPoints: Set<string>;
   /** By how much its priority must be lowered, so that older routers win. */
   demotion: number;
@@ -130,7 +133,10 @@ export interface Share {
   readonly ruleLength: number;
   /** An older service that gets some or all of these requests, or null. */
   rival: Contender | null;
-  /** Whether that is certain. Otherwise it is so with the proxy that we ship, but not with all. */
+  /**
+   * Whether the rival gets those requests with every proxy. If false, the rival gets them with the
+   * proxy configuration that we ship, but perhaps not with others.
+   */
   isCertain: boolean;
 }
 
@@ -144,8 +150,8 @@ const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0, ignoresRoot
 const compareAges = (a: Age, b: Age): number => a.at - b.at || a.revision - b.revision;
 
 /**
- * Returns the share of each service in each of its matches, by id and then by match. A route with an
- * invalid text gets nothing. PERF: O(n log n) in the number of matches and entry points.
+ * Returns the share of each service in each of its matches, by id and then by match. A route with
+ * an invalid text gets nothing. PERF: O(n log n) in the number of matches and entry points.
  */
 export function shareRoutes(
   state: ClusterState,
@@ -153,6 +159,7 @@ export function shareRoutes(
 ): Map<string, Map<string, Share>> {
   const ignoresRootPrefix = hasRule(state, 'rootPrefixIsNoPrefix');
   const shares = new Map<string, Map<string, Share>>();
+
   const valid = contenders.filter(({ route }) => findInvalidText(route) === null);
   const requests = valid.flatMap((contender) => {
     const claims = contender.stored && getClaims(contender.stored);
@@ -161,6 +168,7 @@ export function shareRoutes(
       const twin = ignoresRootPrefix ? claims?.get(toggleRootPrefix(part)) : undefined;
       return claims?.get(part) ?? { ...(twin ?? NOT_CLAIMED), ignoresRootPrefix: true };
     };
+
     const own = new Map<string, Share>();
     shares.set(contender.id, own);
     return listMatches(contender.route).flatMap((match) => {
@@ -181,6 +189,7 @@ export function shareRoutes(
       });
     });
   });
+
   requests.sort(
     (a, b) =>
       Number(a.contender.hasLeft ?? false) - Number(b.contender.hasLeft ?? false) ||
@@ -188,6 +197,7 @@ export function shareRoutes(
       compareAges(a.age, b.age) ||
       Number(a.contender.id > b.contender.id) - Number(a.contender.id < b.contender.id),
   );
+
   const holdersByMatch = new Map<string, Map<string, Holder[]>>();
   for (const { contender, share, match, entryPoint } of requests) {
     const holders = holdersByMatch.get(match) ?? new Map<string, Holder[]>();
@@ -209,6 +219,7 @@ function takeEntryPoint(holders: Map<string, Holder[]>, entryPoint: string, hold
     share.isCertain = true;
     return;
   }
+
   const isDefault = entryPoint === DEFAULT_ENTRY_POINTS;
   const older = isDefault
     ? [...holders.values()].flat()
@@ -217,6 +228,7 @@ function takeEntryPoint(holders: Map<string, Holder[]>, entryPoint: string, hold
     if (isOther(each)) share.demotion = Math.max(share.demotion, each.share.demotion + 1);
   if (isDefault || entryPoint === SHIPPED_ENTRY_POINT)
     share.rival ??= [...on(DEFAULT_ENTRY_POINTS), ...on(SHIPPED_ENTRY_POINT)][0]?.contender ?? null;
+
   share.entryPoints.add(entryPoint);
   holders.set(entryPoint, [...on(entryPoint), holder]);
 }
@@ -239,6 +251,7 @@ export function toTraefikRouters(
       ...(demotion > 0 && { priority: Math.max(1, ruleLength - demotion) }),
       service: id,
     });
+
     const own = matches.map((match) => shares.get(match) as Share);
     if (own.every(({ isCertain, demotion }) => !isCertain && demotion === 0))
       return [[id + suffix, toRouter(rule, own[0] as Share)]];

@@ -52,6 +52,7 @@ export function getServingPins(service: Service): SecretPins | undefined {
 export function listPinningVersions({ services }: ClusterState, service: Service) {
   const pinning = service.versions.filter(({ secrets }) => secrets !== undefined);
   if (pinning.length === 0) return pinning;
+
   const { id, version, stableVersion, servedVersions, preflights = [] } = service;
   const used = new Set([
     version,
@@ -74,6 +75,7 @@ export function findSecretUsers(state: ClusterState): Map<string, Set<string>> {
   const add = (ids: readonly string[], user: string): void => {
     for (const id of ids) users.set(id, (users.get(id) ?? new Set()).add(user));
   };
+
   for (const service of state.services.byId.values())
     for (const { template } of listPinningVersions(state, service))
       add(listSecretIds(template.task), `service ${service.id}`);

@@ -53,7 +53,10 @@ function getState({ status }: Instance, task: Task, node?: NodeEntry): InstanceS
   return health === 'waiting' || health === 'restarting' ? 'starting' : health;
 }
 
-/** Which of a service's instances discovery lists: those on lost nodes only if it has no other. */
+/**
+ * The instances that discovery lists. Instances on lost nodes are listed only if the service has no
+ * healthy instance.
+ */
 export function selectListed(
   { tasks }: ClusterState,
   all: readonly ObservedInstance[],
@@ -109,6 +112,7 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
       flags.push(`--allow-port ${parsePortKind(kind)}`);
   if (run.type !== 'container') return flags.join(' ') || null;
+
   const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
   if (
@@ -124,6 +128,7 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
   for (const { source } of mounts)
     if (directories?.every((each) => !isWithin(source, each)))
       flags.push(`--allow-mount ${source}`);
+
   return flags.join(' ') || null;
 }
 
@@ -156,11 +161,16 @@ export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLo
   return load;
 }
 
-/** Whether an instance fits once ordinary tasks, and the other instances of its service, have ended. */
+/**
+ * Whether an instance fits once ordinary tasks, and the other instances of its service, have ended.
+ */
 export const fitsLater = (node: NodeEntry, { id }: Service, spec: TaskSpec): boolean =>
   canPlace(node, spec, getInstanceLoad(node, id));
 
-/** The eligible nodes for a version. It claims a static port only where it is free and it fits. */
+/**
+ * The eligible nodes for a version. With a static port, a node counts only if no other service
+ * holds that port there, and the instance will fit.
+ */
 export function findOpenNodes(state: ClusterState, service: Service, version: ServiceVersion) {
   const spec = toInstanceSpec(service, version);
   const nodes = findEligibleNodes(state, spec);
@@ -186,8 +196,9 @@ export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
   (a.localImages ?? []).every(({ nodeId, pin }) => (findLocalImage(b, nodeId) ?? pin) === pin);
 
 /**
- * The last version that has served and differs from `from` in more than a restart, if any. New values
- * of secrets count only until they serve, because a rollback keeps them from then on.
+ * The last version that has served and differs from `from` by more than a restart, if any. New
+ * values of secrets count as a difference only until `from` has served, because from then on a
+ * rollback keeps those values.
  */
 export const findRollbackTarget = (service: Service, from = getVersion(service)) =>
   service.servedVersions
@@ -199,7 +210,10 @@ export const findRollbackTarget = (service: Service, from = getVersion(service))
         (each.number === from.rotationOf && !service.servedVersions.includes(from.number)),
     );
 
-/** Whether a node of a global service has no say in its rollout: the service did not work there. */
+/**
+ * Whether failures on this node do not count against a global service's rollout. That is so if the
+ * service was already broken on the node, or the node registered after the rollout began.
+ */
 export const isExempt = ({ nodes }: ClusterState, service: Service, nodeId: NodeId | null) =>
   service.replicas === null &&
   service.servedVersions.length > 0 &&
@@ -216,7 +230,7 @@ export const getRestartTime = ({
 }: Pick<Instance, 'failedAt' | 'restarts'>): ClusterTime =>
   failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, 16), MAX_BACKOFF_MS);
 
-/** Whether it has been healthy for the `minHealthyTime` of its service. */
+/** Whether the instance has been healthy for the `minHealthyTime` of its service. */
 export const isAvailable = (
   { update }: Service,
   { state, instance }: ObservedInstance,
@@ -228,7 +242,10 @@ export const isFullyAvailable = (state: ClusterState, service: Service, nowMs: n
   observeAll(state, service.id).filter((each) => isAvailable(service, each, nowMs)).length >=
   countDesired(state, asRunning(service));
 
-/** Whether it has served on its node. An instance in a crash loop can be healthy for a moment. */
+/**
+ * Whether the instance has really served on its node. An instance in a crash loop can be healthy
+ * for a moment, so a restarted instance must have been healthy for `minHealthyTime`.
+ */
 export function hasWorked({ update }: Service, { instance }: ObservedInstance, nowMs: number) {
   const { status, restarts, createdAt, failedAt } = instance;
   if (!status?.wasHealthy) return false;

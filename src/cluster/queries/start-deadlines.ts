@@ -16,14 +16,17 @@ const MAX_DOUBLINGS = 16;
 function isProven(service: Service, version: ServiceVersion): boolean {
   const { stableVersion, servedVersions, versions, rollout } = service;
   if (version.number === stableVersion) return true;
-  // A restart that had to kill a database is followed by a recovery.
+  // A restart may have had to kill a database, which then needs extra time for its recovery.
   if (stableVersion !== null && isSingleWriter(version))
     if (runsTheSame(version, getVersion(service, stableVersion))) return true;
   const isBeingJudged = version === versions.at(-1) && rollout.state === 'progressing';
   return servedVersions.includes(version.number) && !isBeingJudged;
 }
 
-/** In milliseconds. Only the rollout of a new version holds it to `healthyDeadline` itself. */
+/**
+ * How many milliseconds an instance has to become healthy. Only a new version that is being rolled
+ * out is held to exactly `healthyDeadline`. Otherwise the time doubles with each late start.
+ */
 export function getStartDeadline(service: Service, version: ServiceVersion): number {
   const { healthyDeadline } = service.update;
   const factor = 2 ** Math.min(version.lateStarts?.count ?? 0, MAX_DOUBLINGS);
@@ -42,6 +45,7 @@ export function getReplacementWait(state: ClusterState, node: NodeEntry): number
     if (desired?.replicas == null) continue;
     const service = asRunning(desired);
     const all = observeAll(state, service.id);
+
     const isMovable = all.some(
       ({ nodeId, state: phase, instance }) =>
         nodeId === node.id &&

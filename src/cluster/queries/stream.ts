@@ -44,7 +44,9 @@ export function createLatestTryTest(reader: Reader, header: HistoryHeader) {
   };
 }
 
-/** Reads from an offset to the end of the stream, or to the end of the part that reaches `maxBytes`. */
+/**
+ * Reads from an offset to the end of the stream, or to the end of the part that reaches `maxBytes`.
+ */
 export function readSegments(
   reader: Reader,
   header: HistoryHeader,

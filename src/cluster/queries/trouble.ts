@@ -5,7 +5,9 @@ import { isDegraded, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { keepsLastAttempt } from './avoid.js';
 
-/** `findFailingNodes` looks at this many classes, and at this many groups and priorities of each. */
+/**
+ * `findFailingNodes` looks at this many classes, and at this many groups and priorities of each.
+ */
 const SAMPLE = { classes: 1024, lines: 8 };
 
 /** The tasks whose code runs beyond its stop timeout. PERF: visits all running tasks. */
@@ -29,12 +31,14 @@ export const findSlowedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
   );
 
 /**
- * The nodes from which tasks keep their last attempts, each with one such task, unless the node is
- * degraded. PERF: looks only at the tasks that are next in line, where those soon arrive.
+ * The nodes that tasks avoid for their last attempts, each with one such task. Degraded nodes are
+ * left out. PERF: looks only at the tasks that are next in line, because a held task soon reaches
+ * the front.
  */
 export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEntry, Task> {
   const found = new Map<NodeEntry, Task>();
   if (state.health.outliers.size === 0) return found;
+
   for (const task of [...state.queues.active].slice(0, SAMPLE.classes).flatMap(listNextTasks))
     for (const { nodeId } of canSee(scope, task) ? task.status.attempts : []) {
       const node = state.nodes.get(nodeId);

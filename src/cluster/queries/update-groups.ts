@@ -3,7 +3,10 @@ import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState } from '../state/state.js';
 import { isFullyAvailable } from './services.js';
 
-/** The desired version decides, also while it is held. PERF: O(services) for a member of a group. */
+/**
+ * The other services in this service's update group. The desired version decides the group, even
+ * while that version is held. PERF: O(services) for a member of a group.
+ */
 export function listOtherMembers({ services }: ClusterState, id: string): Service[] {
   const { application, updateGroup } = services.byId.get(id) ?? {};
   if (!updateGroup) return [];
@@ -14,8 +17,9 @@ export function listOtherMembers({ services }: ClusterState, id: string): Servic
 }
 
 /**
- * A member that must be available before a healthy instance of this service is replaced, if any. One
- * whose first version is still held is no member yet, and may be waiting for this update.
+ * A member of the group that must become available before a healthy instance of this service is
+ * replaced, if any. A service whose first version is still held does not count, because it may be
+ * waiting for this very update.
  */
 export const findAwaitedMember = (state: ClusterState, id: string, nowMs: number) =>
   listOtherMembers(state, id).find(

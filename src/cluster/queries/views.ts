@@ -49,7 +49,9 @@ import { dependencyView } from './workflows.js';
  * test compares them.
  */
 
-/** The unfinished or finished task with this id, or null. Possibly a copy. The caller may keep it. */
+/**
+ * The unfinished or finished task with this id, or null. Possibly a copy. The caller may keep it.
+ */
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   const task = state.tasks.get(id);
   if (task === undefined) return findFinished(state.finished, id, lookup);
@@ -135,6 +137,7 @@ export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapsh
     revision: revisionOf(task),
     submittedRevision: task.submitted.revision,
   };
+
   if (task.options.correctedMs !== 0) view.correctedMs = task.options.correctedMs;
   if (task.options.serviceId !== null) view.serviceId = task.options.serviceId;
   if (task.status.preemption !== null) {
@@ -271,10 +274,12 @@ export function toAssignment(task: FullTask, readPayload: PayloadReader): Assign
     run: runView(task, readPayload) as Run,
     ...pickFields<RunOptions>(RUN_OPTIONS, task.options),
   };
+
   assignment.maxAttempts = attemptLimit(task);
   // A loss raises `maxAttempts`, which must not give the task's steps another try.
   if (assignment.maxAttempts > task.options.maxAttempts && task.run.type === 'handler')
     Object.assign(assignment, { maxStepAttempts: task.options.maxAttempts });
+
   const { resources, devices, secrets, exclusive, leaseDuration } = task.options;
   const { headers } = task.own;
   // Handlers share one process, so they cannot be limited separately.
@@ -289,6 +294,7 @@ export function toAssignment(task: FullTask, readPayload: PayloadReader): Assign
     headers === NO_HEADERS
   )
     return assignment;
+
   return {
     ...assignment,
     ...(limited ? { resources } : null),

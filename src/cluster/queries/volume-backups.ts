@@ -11,7 +11,10 @@ import { mounts } from './volumes.js';
 
 /** After a backup has failed, the next task is submitted this much later at most. */
 const RETRY_MS = 300_000;
-/** Each backup keeps about one core busy, so a node makes only this many by itself at a time. */
+/**
+ * Each backup keeps about one core busy, so a node runs at most this many automatic backups at
+ * once.
+ */
 export const MAX_BACKUPS_PER_NODE = 2;
 
 /** The records of the volumes that a task backs up or restores, sorted by name. */
@@ -65,12 +68,14 @@ export function listRestoredTogether(state: ClusterState, name: string, nodeId: 
     if (!each.isRemoving) add(`service ${each.id}`, each.application, listMounted(each));
   for (const { id, task } of schedules.values())
     add(`schedule ${id}`, task.options.application, listTaskVolumes(task));
+
   const isElsewhere = (other: string): boolean => {
     const volume = volumes.byName.get(other);
     if (volume === undefined) return false;
     const hasLostIt = state.nodes.get(nodeId)?.volumes?.every(({ id }) => id !== volume.id);
     return volume.nodeId !== nodeId || (volume.state === 'created' && hasLostIt === true);
   };
+
   const group = new Set([name]);
   for (const member of group) {
     for (const set of sets.values())
@@ -82,7 +87,9 @@ export function listRestoredTogether(state: ClusterState, name: string, nodeId: 
   return [name, ...[...group].slice(1).sort()];
 }
 
-/** The last backup of a volume, unless that backup is in a store which the cluster no longer uses. */
+/**
+ * The last backup of a volume, unless that backup is in a store which the cluster no longer uses.
+ */
 export function findLastBackup(
   { access }: ClusterState,
   { last }: VolumeBackups,
@@ -90,7 +97,10 @@ export function findLastBackup(
   return access.backupStore && last?.store === formatStore(access.backupStore) ? last : null;
 }
 
-/** The volumes that should get backups now. One that nothing mounts any more cannot change. */
+/**
+ * The volumes that should get backups now. A volume that nothing mounts cannot change, so it gets
+ * none.
+ */
 export function listBackedUp(state: ClusterState): VolumeBackups[] {
   const { volumes, access } = state;
   if (volumes.backups.size === 0 || access.backupStore?.isReadOnly !== false) return [];

@@ -49,6 +49,7 @@ export function canEverRun(state: ClusterState, node: NodeEntry, task: Requireme
   const mayCreate = state.settings.autoCreateVolumes && byName.size < MAX_VOLUMES;
   if (options.volumes.length === 0 || !mayCreate || node.volumes === null)
     return canEverFit(node, task);
+
   const volumes = options.volumes.filter(
     ({ name, readOnly }) =>
       readOnly || byName.has(name) || !inScope(node.queues, name) || hasForeign(node, name),
@@ -87,6 +88,7 @@ export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeCha
     node !== undefined &&
     !isHome(node, volume);
   if (own.every((each) => each.state === 'created' && !isUninstalled(each))) return null;
+
   const select = (test: (volume: Volume) => boolean): VolumeRef[] =>
     own.filter(test).map(({ name, id }) => ({ name, id }));
   const setAside = select((each) => each.state === 'deleting' && mustSetAside(state, each));
@@ -108,7 +110,10 @@ export const listSetAsideCopies = ({ nodes }: ClusterState, scope: Scope) =>
     .filter(({ name }) => inScope(scope, name))
     .sort((a, b) => (a.name === b.name ? a.setAsideAt - b.setAsideAt : a.name < b.name ? -1 : 1));
 
-/** The first of a task's volumes to which it cannot write while another service has a replica. */
+/**
+ * The first of a task's volumes that the task cannot write to, because a replica of another service
+ * has a place on the volume's node and writes to the volume too.
+ */
 export function findKeptVolume({ services, volumes }: ClusterState, { options }: Requirements) {
   return options.volumes.find((use) => {
     const nodeId = volumes.byName.get(use.name)?.nodeId;
@@ -122,24 +127,31 @@ export function findKeptVolume({ services, volumes }: ClusterState, { options }:
 /** Stands for the users of a volume that the caller may not see. */
 export const HIDDEN_USER = 'the work of another team';
 
-/** What has the volume or will need it, sorted: `service db`. PERF: O(services + schedules). */
+/**
+ * The current and future users of a volume, such as `service db`, sorted.
+ * PERF: O(services + schedules).
+ */
 export function listVolumeUsers(state: ClusterState, name: string, scope: Scope): string[] {
   const users = new Set<string>();
   const add = (isVisible: boolean, user: string) => users.add(isVisible ? user : HIDDEN_USER);
+
   for (const service of state.services.byId.values()) {
     const versions = service.isRemoving ? [] : [service.version, service.stableVersion];
     if (versions.some((each) => each && mounts(getVersion(service, each).template.task, name)))
       add(inScope(scope, service.queue), `service ${service.id}`);
   }
+
   for (const { id, task } of state.schedules.values())
     if (partsOf(task).some((part) => part.volumes?.includes(name)))
       add(canSee(scope, task), `schedule ${id}`);
+
   for (const { options, queue } of state.queues.volumeClasses)
     if (mounts(options, name) && options.kind !== 'backup')
       add(
         inScope(scope, queue),
         `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
       );
+
   // Elements that are yet to be created are in no queue. PERF: mostly there are none.
   const workflows = state.graph.reservedBytes > 0 ? state.graph.workflows.values() : [];
   for (const { spec, record } of workflows) {
@@ -147,6 +159,7 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
     const queue = queueOf(fromTemplate(spec.template));
     add(inScope(scope, queue), `the unfinished tasks of queue ${queue}`);
   }
+
   return [...users].sort();
 }
 
@@ -164,6 +177,7 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
   const { name, nodeId, state: phase } = volume;
   const node = state.nodes.get(nodeId);
   const record = state.volumes.backups.get(name);
+
   if (
     record?.restore?.phase === 'loading' ||
     (record?.restore && !node?.readyVolumes.includes(name))
@@ -172,6 +186,7 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
   if (phase === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
+
   if (node?.state !== 'ready')
     return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, ${adviseRestore(record, `${name} --node NODE`)}or move a copy of the volume (quorate volumes move)`;
   if (hasForeign(node, name)) return describeForeign(node, name);
@@ -187,10 +202,12 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
   const apart = known.find(({ nodeId }) => nodeId !== known[0]?.nodeId);
   if (apart !== undefined)
     return `volume ${known[0]?.name} is on node ${known[0]?.nodeId}, and volume ${apart.name} on node ${apart.nodeId}: move one of them (quorate volumes move)`;
+
   const problem = known.map((each) => findVolumeProblem(state, each)).find(Boolean);
   const unknown = uses.filter(({ name }) => !byName.has(name));
   const use = unknown.find(({ readOnly }) => readOnly) ?? unknown[0];
   if (problem || use === undefined) return problem ?? null;
+
   const { name, readOnly } = use;
   const [taken] = [...state.nodes.values()]
     .filter((node) => hasForeign(node, name))

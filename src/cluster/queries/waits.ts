@@ -8,20 +8,23 @@ import { listOpenChildren } from './history.js';
 const MAX_VISITS = 250_000;
 
 /**
- * Everything for which these tasks wait, directly or not: through dependencies, workflows, children, unique
- * keys and ordered groups. `ends` must end first, and `parents` must be allowed to start. Returns
- * null if there is too much to visit. The result does not depend on the order of any index.
+ * Everything for which these tasks wait, directly or indirectly, through dependencies, workflows,
+ * children, unique keys and ordered groups. `ends` has the given tasks and all tasks that must end
+ * first. `parents` has the workflows that must be allowed to start. Returns null if there is too
+ * much to visit. The result does not depend on the order of any index.
  */
 export function findAwaited(state: ClusterState, ids: TaskId[]) {
   const { tasks, graph, queues, uniqueKeys } = state;
   const ends = new Set(ids);
   const parents = new Set<TaskId>();
   let visits = 0;
+
   const reach = (id: TaskId | null | undefined): void => {
     if (id == null) return;
     visits++;
     ends.add(id);
   };
+
   const reachConditions = (id: TaskId, node: GraphNode | undefined): void => {
     const task = tasks.get(id);
     for (const { target } of node?.edges ?? []) reach(target.id);
@@ -33,6 +36,7 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
     parents.add(parent.id);
     reachConditions(parent.id, parent);
   };
+
   for (const id of ends) {
     const node = graph.nodes.get(id) ?? graph.earlyEnds.get(id);
     for (const member of node?.workflow?.members ?? []) reach(member.id);

@@ -3,7 +3,7 @@ import { groupBy } from '../../model/multimap.js';
 /** Collapses the members of a workflow into few enough *stages* to draw them. */
 
 export interface CollapsibleMember {
-  /** What it runs. Members of one kind are collapsed first. */
+  /** What the member runs. Members of the same kind are collapsed first. */
   readonly kind: string;
   /** The indexes of the members on which it depends. All are lower than its own. */
   readonly dependencies: readonly number[];
@@ -18,14 +18,16 @@ const MAX_SIDE_BY_SIDE = 6;
 const MAX_SECTIONS = 12;
 
 /**
- * Returns the stage of each member. A stage has a higher number than those on which it depends.
- * Takes the first of these that is small enough: fan-outs of one kind, fan-outs of any kinds, all
- * members of a depth, and ranges of depths. PERF: O(members + edges).
+ * Returns the stage of each member. A stage has a higher number than the stages on which it
+ * depends. The function collapses more and more until the graph is small enough: first fan-outs of
+ * one kind, then fan-outs of any kinds, then all members of the same depth, and finally ranges of
+ * depths. PERF: O(members + edges).
  */
 export function collapse(members: readonly CollapsibleMember[]): number[] {
   const depths: number[] = [];
   for (const { dependencies } of members)
     depths.push(dependencies.reduce((max, at) => Math.max(max, (depths[at] as number) + 1), 0));
+
   const group = (keys: readonly (string | number)[], maxApart: number): number[] =>
     numberStages(keys, depths, maxApart);
   const depthsAndKinds = members.map(({ kind }, index) => `${depths[index]} ${kind}`);
@@ -37,6 +39,7 @@ export function collapse(members: readonly CollapsibleMember[]): number[] {
     const stages = group(keys, maxApart);
     if (isSmallEnough(members, depths, stages)) return stages;
   }
+
   const sectionDepth = Math.ceil(new Set(depths).size / MAX_SECTIONS);
   return depths.map((depth) => Math.floor(depth / sectionDepth));
 }
@@ -51,6 +54,7 @@ function numberStages(
   const stages = [...groups.values()]
     .flatMap((group) => (group.length > maxApart ? [group] : group.map((index) => [index])))
     .sort(([a = 0], [b = 0]) => (depths[a] as number) - (depths[b] as number) || a - b);
+
   const numbers = keys.map(() => 0);
   for (const [number, stage] of stages.entries())
     for (const index of stage) numbers[index] = number;
@@ -63,6 +67,7 @@ function isSmallEnough(
   stages: readonly number[],
 ): boolean {
   if (stages.some((stage) => stage >= MAX_STAGES)) return false;
+
   const lengths = new Map<number, number>();
   for (const [to, { dependencies }] of members.entries())
     for (const from of dependencies)

@@ -28,7 +28,7 @@ import { type FinishedReader, findRemains } from '../state/finished.js';
 import type { ClusterState } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
 
-/** For one response. It must not be used after an await. */
+/** Reads the state for one response. A Reader caches packs, so do not use it after an await. */
 export interface Reader extends FinishedReader {
   readonly state: ClusterState;
 }
@@ -63,12 +63,14 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
   const { id } = task;
   const { links, labels } = readTexts(state, task).own;
   const { scheduleId, submittedBy } = task.options;
+
   const workflow = workflowOf(task) as WorkflowSpec;
   const tally = state.graph.workflows.get(id)?.record ?? getTally(task);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
   const size = workflowSize(workflow);
   const running = active.get(id) ?? 0;
   const pending = size - running - succeeded - failed - cancelled - skipped;
+
   return {
     id,
     state:
@@ -97,7 +99,7 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
 const findAny = (reader: Reader, id: TaskId): Task | null =>
   reader.state.tasks.get(id) ?? findRemains(reader, id);
 
-/** null if it was purged, even if another task has its id now. */
+/** Returns null if the member was purged, even if another task has its id now. */
 function findMember(reader: Reader, owner: Task, id: TaskId): Task | null {
   const task = findAny(reader, id);
   return task?.own.links?.parent === owner.id && task.submitted.revision >= owner.submitted.revision
@@ -137,7 +139,10 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   };
 }
 
-/** Unlike its task, an array is running once an element has started. `view` is its memberView. */
+/**
+ * The state under which a member is counted. An array counts as running once an element has
+ * started, although the array's own task stays pending. `view` is the member's memberView.
+ */
 export function getCountedState(
   state: ClusterState,
   task: Task | null,

@@ -30,6 +30,7 @@ export function parseVersioned(bytes: Uint8Array, version: number, label: string
       `A ${label} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`,
     );
   }
+
   try {
     return JSON.parse(decoder.decode(bytes.subarray(1)));
   } catch (error) {

@@ -72,6 +72,7 @@ export class EventReader {
         return;
       }
     }
+
     if (opcode === POSITION) {
       this.#revision += this.#varint();
       this.#at += this.#varint();
@@ -134,6 +135,7 @@ export class EventReader {
     const number = this.#varint();
     const interned = this.#strings[number];
     if (interned !== undefined) return interned;
+
     if (number !== this.#strings.length) throw damaged(this.#bytes);
     const text = this.#text();
     this.#strings.push(text);
@@ -183,6 +185,7 @@ function readPreamble(bytes: Uint8Array): { end: EventPosition; offset: number }
       'unknownVersion',
       `A pack of events has version ${bytes[0]}, this build reads version ${EVENTS_VERSION}: run the build that wrote it`,
     );
+
   const before = readVarint(bytes, 1);
   const index = readVarint(bytes, before.end);
   return { end: { revision: before.value, index: index.value }, offset: index.end };

@@ -7,7 +7,8 @@ import type { ClusterTime } from '../../model/time.js';
  * index), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
  * A text that repeats is interned: a pack holds it once, and refers to it by its number afterwards.
  * A task that was queued within the pack is named by its ordinal among those, any other by its id.
- * Its queue is null if it has the name of the handler. For a workflow, the queue is a list of names.
+ * Its queue is null if it has the name of the handler. For a workflow, the queue is a list of
+ * names.
  *
  *   operation              lead byte                     then
  *   a task was queued      0 | before << 3 | after       kind, id, handler, queue
@@ -60,6 +61,7 @@ export class EventWriter {
     this.#action = '';
     this.#first = nextSeq;
     this.#next = nextSeq;
+
     this.#bytes[this.#offset++] = EVENTS_VERSION;
     this.#varint(end.revision);
     this.#varint(end.index);
@@ -92,11 +94,13 @@ export class EventWriter {
   /** Sets the position of the next event. Neither revision nor time may decrease. */
   position(revision: number, at: ClusterTime, index: number): void {
     if (revision === this.#revision && index === this.#index) return;
+
     this.#reserve(1 + 3 * NUMBER_BYTES);
     this.#bytes[this.#offset++] = POSITION;
     this.#varint(revision - this.#revision);
     this.#varint(at - this.#at);
     this.#varint(index);
+
     this.#revision = revision;
     this.#at = at;
     this.#index = index;
@@ -126,6 +130,7 @@ export class EventWriter {
     this.#index++;
     const states = (before === null ? 0 : TASK_STATE_CODES[before] << 3) | TASK_STATE_CODES[after];
     this.#reserve(1 + NUMBER_BYTES);
+
     if (node === null && queuedSeq === this.#next) {
       this.#next++;
       this.#bytes[this.#offset++] = SUBMITTED | states;
@@ -172,11 +177,13 @@ export class EventWriter {
       this.#bytes[this.#offset++] = 0;
       return;
     }
+
     const interned = this.#strings.get(text);
     if (interned !== undefined) {
       this.#varint(interned);
       return;
     }
+
     const number = this.#strings.size + 1;
     this.#strings.set(text, number);
     this.#varint(number);
@@ -188,6 +195,7 @@ export class EventWriter {
     this.#reserve(NUMBER_BYTES + 3 * length);
     const from = this.#offset;
     const bytes = this.#bytes;
+
     if (length < 0x80) {
       let offset = from;
       bytes[offset++] = length;
@@ -202,6 +210,7 @@ export class EventWriter {
         return;
       }
     }
+
     this.#varint(Buffer.byteLength(text));
     this.#offset += bytes.write(text, this.#offset);
   }

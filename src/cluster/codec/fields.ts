@@ -31,6 +31,7 @@ export function packFields<Table extends object>(
   into: PackedFields = 0,
 ): PackedFields {
   if (value === table) return into;
+
   let packed = into as Partial<Table> | 0;
   for (const name in table) {
     const field = value[name];

@@ -21,6 +21,7 @@ function validateNested(value: unknown, levels: number): string | null {
   if (typeof value !== 'object' || value === null) return null;
   if (value instanceof Uint8Array) return 'bytes are no JSON';
   if (levels === 0) return `a value nests deeper than ${MAX_JSON_DEPTH} levels`;
+
   if (Array.isArray(value)) {
     for (const item of value) {
       const problem = validateNested(item, levels - 1);
@@ -28,6 +29,7 @@ function validateNested(value: unknown, levels: number): string | null {
     }
     return null;
   }
+
   for (const key in value) {
     const problem = validateNested((value as Record<string, unknown>)[key], levels - 1);
     if (problem !== null) return problem;
@@ -41,6 +43,7 @@ const LARGE_RUN_CHARS = 2048;
 export function isLargeRun(run: StoredRun): boolean {
   // A large input is not part of its task's record.
   if (run.type === 'handler' || run.type === 'workflow') return false;
+
   let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
   if (run.type === 'container') {
     for (const argument of run.entrypoint ?? []) remaining -= argument.length + 3;
@@ -56,11 +59,13 @@ export function isLargeRun(run: StoredRun): boolean {
 export function sameJson(a: Json, b: Json): boolean {
   if (a === b) return true;
   if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return false;
+
   if (isArray(a)) {
     if (!isArray(b) || a.length !== b.length) return false;
     for (let i = 0; i < a.length; i++) if (!sameJson(a[i] as Json, b[i] as Json)) return false;
     return true;
   }
+
   if (isArray(b) || a instanceof RawNumber !== b instanceof RawNumber) return false;
   const keys = Object.keys(a);
   if (keys.length !== Object.keys(b).length) return false;

@@ -31,8 +31,8 @@ import { formatValue, parseValue } from './payload.js';
 export const SPEC_WIDTH = 3;
 
 /**
- * Delimits the inputs of handlers, which follow the JSON as plain text. Neither contains a tab
- * (`encodeText` in src/shared/payload.ts).
+ * Delimits the inputs of handlers, which follow the JSON as plain text. Neither the JSON nor an
+ * input contains a tab (`encodeText` in src/shared/payload.ts).
  * PERF: as a JSON string within the JSON, an input of a hundred characters takes five times as long
  * to write and twice as long to read.
  */
@@ -191,6 +191,7 @@ function unpackRun(packed: PackedRun): StoredRun {
       image: packed[1] as string,
       ...(packed[2] === 0 ? null : (packed[2] as object)),
     };
+
   const [argv, env, cwd, options] = packed as Exclude<
     PackedRun,
     readonly [] | readonly [string] | readonly [0, ...unknown[]]

@@ -6,7 +6,7 @@ import { asBuffer, CodecError } from './bytes.js';
 /** The size of the value's own record, or 0 if it has none. */
 export const recordBytes = (value: TaskSpec['input'] | undefined): number =>
   typeof value === 'object' ? value.storedBytes : 0;
-/** The same for the input of a task. */
+/** `recordBytes` of a task's input. */
 export const payloadBytes = ({ input }: TaskSpec): number => recordBytes(input);
 
 export const toBytes = (data: Uint8Array | string): Uint8Array =>
@@ -44,7 +44,9 @@ export const toTemplateInput = (input: StoredValue): StoredValue =>
 /** No stored text begins like this, so a reference can stand in place of an input. */
 export const REFERENCE_MARK = '#';
 
-/** A text as it is, or a reference: everything but the data. */
+/**
+ * Returns a text unchanged. A payload becomes a reference, which has all its fields but the data.
+ */
 export const formatValue = (value: StoredValue): string =>
   typeof value === 'string'
     ? value
@@ -65,8 +67,9 @@ export function parseValue(text: string): StoredValue {
 }
 
 /**
- * A payload without its data. PERF: a backlog holds one for each task, so it shares its constants,
- * and copies the hash: a part of a string keeps the whole string alive.
+ * A payload without its data. PERF: a backlog holds a reference for each task. So the type and the
+ * encoding are shared literals, and the hash is copied, because a slice of a string would keep the
+ * whole string alive.
  */
 export const toReference = (payload: Payload, id = payload.id): Payload => ({
   id,

@@ -118,9 +118,11 @@ export const decodeTaskIds = (value: Uint8Array): readonly TaskId[] =>
     : (parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks') as readonly TaskId[]);
 
 /**
- * What a slot of an `f/` record holds: a finished task, or what is left of one.
- * deleted: the task without its data, by which a repeated submit is recognized.
- * retried: only the id, by which a list in progress finds the task. empty: nothing.
+ * What a slot of an `f/` record holds: a finished task, or what is left of the task.
+ *
+ * - deleted: The task without its data, so that a repeated submit is recognized.
+ * - retried: Only the id, so that a list in progress still finds the task.
+ * - empty: Nothing.
  */
 export type SlotState = FinishedState | 'deleted' | 'retried' | 'empty';
 
@@ -146,13 +148,16 @@ export interface FinishedHeader {
   readonly finishedAt: ClusterTime[];
   /** The slot does not expire before this time; usually 0. */
   readonly heldUntil: ClusterTime[];
-  /** The offsets of the slots whose task is or was a member of a workflow, or stands for children. */
+  /**
+   * The offsets of the slots whose task is or was a member of a workflow, or is the workflow of a
+   * task's children.
+   */
   readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];
 }
 
-/** A queue of 0 repeats the one before it. `kinds` is 0 if all are jobs. */
+/** In `queues`, 0 repeats the previous queue. `kinds` is 0 if all tasks are jobs. */
 type PackedHeader = [
   first: number,
   ids: TaskId[],
@@ -171,6 +176,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
     parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
   for (let offset = 1; offset < queues.length; offset++)
     if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
+
   return {
     first,
     ids,
@@ -188,6 +194,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
 export function decodePack(value: Uint8Array): FullTask[] {
   if (isUntouchedPack(value)) return tasksInUntouchedPack(value, RECORD_VERSION);
   parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks');
+
   const tasks: FullTask[] = [];
   for (let from = value.indexOf(LINE_FEED) + 1; from > 0 && from < value.length; ) {
     const end = value.indexOf(LINE_FEED, from);
@@ -246,7 +253,8 @@ export function encodeMeta(meta: Meta): Uint8Array {
     payloadSeq: meta.payloadSeq,
     counts: meta.counts,
     version: meta.version,
-    // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would lose it.
+    // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would
+    // lose it.
     ...(!sameJson({ ...DEFAULT_SETTINGS }, { ...settings }) && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
     ...(meta.originId != null && { originId: meta.originId }),

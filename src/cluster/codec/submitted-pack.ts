@@ -38,6 +38,7 @@ export function untouchedPackText(tasks: readonly FullTask[]): string | null {
   for (const task of tasks)
     if (task.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.id))
       return null;
+
   const runs: Run[] = [];
   for (let offset = 0, count = 0; offset < tasks.length; offset += count) {
     count = runLength(tasks, offset);
@@ -45,6 +46,7 @@ export function untouchedPackText(tasks: readonly FullTask[]): string | null {
     const { at, revision } = first.submitted;
     runs.push([count, packRun(first.run), packOptions(first), at, revision, first.queuedSeq]);
   }
+
   let texts = '';
   for (const task of tasks) texts += `\t${task.id}${tabbedInput(task)}`;
   return jsonWithTexts(runs, texts);
@@ -75,6 +77,7 @@ export function tasksInUntouchedPack(value: Uint8Array, version: number): FullTa
     for (const spec of readSimilarSpecs(name, rest, count, texts))
       tasks.push(createTask(spec, submitted, seq++));
   }
+
   if (texts.hasMore)
     throw new CodecError(
       'damaged',

@@ -88,6 +88,7 @@ function packFirstTry({ status, submitted, queuedSeq }: FullTask): FirstTryTask 
   const assigned = assignedAt - submittedAt;
   const started = startedAt === null ? null : startedAt - submittedAt;
   const finished = (status.finishedAt as ClusterTime) - submittedAt;
+
   return [
     epoch,
     nodeId,
@@ -182,6 +183,7 @@ function firstTryTask(spec: FullSpec, packed: FirstTryTask): FullTask {
     finishedSeq,
     result,
   ] = packed;
+
   const finishedAt = submittedAt + finished;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
@@ -193,6 +195,7 @@ function firstTryTask(spec: FullSpec, packed: FirstTryTask): FullTask {
     finishedAt,
     outcome: 'succeeded',
   };
+
   return createTask(spec, { at: submittedAt, revision: submittedRevision }, queuedSeq, {
     ...NEW_STATUS,
     state: 'succeeded',

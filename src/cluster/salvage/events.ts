@@ -26,11 +26,13 @@ function renumber(records: Records, prefix: string, visit: (event: Event) => voi
   let end: EventPosition = { revision: 0, index: 0 };
   let next = 1;
   let bytes = 0;
+
   for (const [key, value] of records.scan(rangeOf(prefix.slice(0, -1)))) {
     const read = records.readers.get(key) as () => Uint8Array;
     records.set(key, null);
     records.readers.set(eventPackKey(prefix, next++), read);
     bytes += value.length;
+
     begin ??= readEventPackHeader(value).end;
     for (const event of new EventReader().read(value)) {
       visit(event);

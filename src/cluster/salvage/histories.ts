@@ -26,6 +26,7 @@ export interface StoredHistory {
 export function readHistory(records: Records, { id, status }: Task): StoredHistory | null {
   const head = status.history;
   if (head === null) return { keys: [], waits: [] };
+
   const keys: string[] = [];
   const read = <Value>(key: string): Value => {
     keys.push(key);
@@ -39,6 +40,7 @@ export function readHistory(records: Records, { id, status }: Task): StoredHisto
       read(rowKey(head, table, read<string | undefined>(positionKey(head, table, position)) ?? '')),
     );
   const rows = Object.fromEntries(TABLES.map((table) => [table, readRows(table)])) as Rows;
+
   const later = [
     entryKey(head, head.length),
     ...TABLES.map((table) => positionKey(head, table, countRows(head, table))),
@@ -52,6 +54,7 @@ export function readHistory(records: Records, { id, status }: Task): StoredHisto
     !hasCurrentStream(head, rows)
   )
     return null;
+
   const waits = entries.flatMap((record, index) =>
     isWait(record.entry.kind) && record.end === undefined ? toOpenWait(id, index, record) : [],
   );
@@ -64,7 +67,10 @@ export function readHistory(records: Records, { id, status }: Task): StoredHisto
 
 type Rows = { readonly [Table in HistoryTable]: HistoryTables[Table][] };
 
-/** The record of a wait is written again when it ends or reopens, which later entries show too. */
+/**
+ * Whether the record of each wait is up to date. That record is rewritten when the wait ends or is
+ * reopened, so it must agree with the later `end` and `reopen` entries.
+ */
 function hasCurrentEnds(entries: readonly EntryRecord[]): boolean {
   const ends = new Map<number | undefined, number>();
   for (const [

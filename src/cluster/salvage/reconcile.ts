@@ -50,7 +50,11 @@ interface Context {
 
 const UNREADABLE = 'its record is unreadable';
 
-/** Makes the records a valid state at `revision`, although some are missing or outdated. */
+/**
+ * Turns the records that were saved from a damaged disk into a valid state at `revision`. Any
+ * record may be missing or outdated. For example, a task may depend on a task whose pack is lost.
+ * Each rule below restores one invariant, by failing tasks or by rebuilding records from others.
+ */
 export function reconcile(records: Records, revision: Revision): Reconciliation {
   const stored = records.get(META_KEY);
   const findings =
@@ -59,6 +63,7 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   const countJobs = (): number =>
     Object.values(counters.counts).reduce((sum, count) => sum + count);
   const jobs = countJobs();
+
   const tasks = new SalvagedTasks(records, counters);
   const context = { records, counters, tasks, findings };
   const returned = failMissingTasks(context);
@@ -74,8 +79,10 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
     updateSchedules,
   ])
     rule(context);
+
   tasks.write();
   records.set(META_KEY, encodeMeta(counters));
+
   if (countJobs() < jobs)
     findings.push(
       `${jobs - countJobs()} tasks are missing: finished ones, or ones that the event log does not name`,
@@ -87,7 +94,10 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   };
 }
 
-/** Fails the unfinished tasks that only the event log knows. Returns those that it knows as finished. */
+/**
+ * Fails the tasks that are unfinished according to the event log, but have no record. Returns the
+ * tasks whose record is unfinished although the event log shows that they have finished.
+ */
 function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
   const missing = new Map<TaskId, Event>();
   const returned = new Set<TaskId>();
@@ -95,6 +105,7 @@ function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
     counters.nowMs = Math.max(counters.nowMs, event.at);
     if (!isTaskEvent(event) || event.after === null) return;
     if (event.kind === 'instance') return;
+
     const id = event.id as TaskId;
     const hasFinished = FINISHED.has(event.after as TaskState);
     if (hasFinished || tasks.has(id)) missing.delete(id);
@@ -102,6 +113,7 @@ function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
     if (hasFinished && tasks.unfinished.has(id)) returned.add(id);
     else returned.delete(id);
   });
+
   for (const [id, event] of missing) tasks.fail(id, UNREADABLE, event);
   return [...returned];
 }
@@ -115,6 +127,7 @@ function failInstances({ records, tasks, findings }: Context): void {
     if (hasVersion && tasks.unfinished.has(id) === (failedAt === 0)) kept.add(id);
     else records.set(key, null);
   }
+
   const lost = new Set<string>();
   for (const {
     id,
@@ -127,10 +140,14 @@ function failInstances({ records, tasks, findings }: Context): void {
     if (kind === 'instance' ? !kept.has(id) : !isAwaited)
       tasks.fail(id, `a record of its service ${serviceId} is unreadable`);
   }
+
   for (const id of lost) findings.push(`service ${id} is missing: apply it again`);
 }
 
-/** A key has one task, and at most one more that waits. Any older task must have finished. */
+/**
+ * A key has one holder and at most one waiter. If more unfinished tasks claim the key, the older
+ * tasks must have finished in a record that is lost, so they are failed.
+ */
 function freeUniqueKeys({ records, tasks }: Context): void {
   const claims = new Map<string, Task[]>();
   for (const task of tasks.unfinished.values()) {
@@ -139,11 +156,13 @@ function freeUniqueKeys({ records, tasks }: Context): void {
     const key = scopedKey(task, unique.key);
     claims.set(key, [...(claims.get(key) ?? []), task]);
   }
+
   for (const rivals of claims.values()) {
     rivals.sort((a, b) => (isLater(toClaim(a), toClaim(b)) ? -1 : 1));
     for (const { id } of rivals.slice(rivals[0]?.status.state === 'pending' ? 2 : 1))
       tasks.fail(id, 'the record of its end is unreadable');
   }
+
   for (const [name, { key, taskId }] of records.entities<RetainedKey>('u').reverse()) {
     if (claims.has(key) || tasks.unfinished.has(taskId)) records.set(name, null);
     claims.set(key, []);
@@ -175,9 +194,11 @@ function addDependencies({ records, tasks }: Context): void {
     for (const each of links?.dependsOn ?? []) needed.add(dependencyId(each));
     if (links?.joined !== undefined) needed.add(links.joined);
   }
+
   for (const [key, { id, waitsFor }] of records.entities<EarlyEnd>('ge'))
     if (tasks.unfinished.has(id) || !tasks.has(id)) records.set(key, null);
     else for (const each of waitsFor) needed.add(each);
+
   for (const id of needed) if (tasks.find(id) === null) tasks.fail(id, UNREADABLE);
 }
 
@@ -185,9 +206,11 @@ function addDependencies({ records, tasks }: Context): void {
 function countMembers({ records, tasks }: Context): void {
   for (const [key, { id }] of records.entities<WorkflowRecord>('g'))
     if (tasks.unfinished.get(id)?.options.kind !== 'workflow') records.set(key, null);
+
   for (const task of tasks.unfinished.values()) {
     const workflow = workflowOf(task);
     if (workflow === undefined) continue;
+
     const { id } = task;
     const stored = records.getEntity<WorkflowRecord>(`g/${id}`);
     const ids = Array.from({ length: workflowSize(workflow) }, (_, index) =>
@@ -197,6 +220,7 @@ function countMembers({ records, tasks }: Context): void {
       ids.length - (stored?.unexpanded ?? 0),
       ids.findLastIndex((each) => tasks.has(each)) + 1,
     );
+
     const record: WorkflowRecord = {
       id,
       retry: null,
@@ -208,6 +232,7 @@ function countMembers({ records, tasks }: Context): void {
       notRetried: stored?.notRetried ?? 0,
       unexpanded: ids.length - expanded,
     };
+
     for (const each of ids.slice(0, expanded)) {
       if (tasks.unfinished.get(each)?.own.links?.parent === id) continue;
       if (tasks.find(each) === null) tasks.fail(each, UNREADABLE);
@@ -219,13 +244,17 @@ function countMembers({ records, tasks }: Context): void {
       if (outcome === 'cancelled' || (outcome === 'failed' && !isAllowed))
         record.causedBy ??= cause;
     }
+
     records.setEntity(`g/${id}`, record);
   }
 }
 
-/** Derives the open waits from the histories. A task fails if it has missed the end of its children. */
+/**
+ * Derives the open waits from the histories. A task fails if it has missed the end of its children.
+ */
 function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
   for (const key of records.keys(rangeOf('w'))) records.set(key, null);
+
   const owners = new Set(Array.from(tasks.unfinished.values(), ({ own }) => own.links?.owner));
   const histories = new Histories();
   for (const task of tasks.unfinished.values()) {
@@ -236,12 +265,14 @@ function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
         ? !history?.retriesChildren &&
           waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId))
         : !owners.has(task.id);
+
     if (lacksChildren) tasks.fail(task.id, 'a record of its children is unreadable');
     // The stored time may be older than the moment at which the task was resumed.
     else if (closing === null && waits.length === 0 && (suspension?.until ?? 0) > nowMs)
       tasks.unfinished.set(task.id, withStatus(task, { suspension: { until: nowMs } }));
     else for (const wait of waits) histories.addWait(wait);
   }
+
   for (const [id, wait] of histories.waits()) records.setEntity(`w/${id}`, wait);
 }
 
@@ -255,6 +286,7 @@ function addNodes({ records, counters, tasks }: Context): void {
   const nodes = new Map(records.entities<Node>('n').map(([, node]) => [node.id, node]));
   for (const node of nodes.values())
     counters.session = session(Math.max(counters.session, node.session));
+
   const added = createState();
   for (const {
     options,
@@ -265,6 +297,7 @@ function addNodes({ records, counters, tasks }: Context): void {
     const node = nodes.get(id);
     const outlivesNode = options.kind === 'instance' && !options.exclusive;
     if (node !== undefined && (node.state !== 'lost' || outlivesNode)) continue;
+
     counters.session = session(counters.session + 1);
     added.nodes.set(
       id,
@@ -274,6 +307,7 @@ function addNodes({ records, counters, tasks }: Context): void {
       ),
     );
   }
+
   records.write(NODES.records(added));
 }
 

@@ -39,7 +39,7 @@ interface Slot {
 
 /** The newest readable version of each task. `write` stores the changes. */
 export class SalvagedTasks {
-  /** Without their texts, which may not fit into memory. */
+  /** These tasks are kept without their texts, which may not fit into memory. */
   readonly unfinished = new Map<TaskId, Task>();
   readonly losses: TaskLoss[] = [];
   readonly #records: Records;
@@ -53,6 +53,7 @@ export class SalvagedTasks {
   constructor(records: Records, counters: Counters) {
     this.#records = records;
     this.#counters = counters;
+
     const incomplete = new Set<TaskId>();
     const observe = (task: Task): void => {
       const { status, submitted, queuedSeq } = task;
@@ -61,6 +62,7 @@ export class SalvagedTasks {
       counters.nowMs = Math.max(counters.nowMs, submitted.at, status.finishedAt ?? 0);
       if (!this.#isComplete(task)) incomplete.add(task.id);
     };
+
     for (const { key, pack, length } of this.#readFinished()) {
       counters.finishedSeq = Math.max(counters.finishedSeq, pack.header.first + length - 1);
       counters.nowMs = Math.max(counters.nowMs, ...pack.header.finishedAt);
@@ -71,6 +73,7 @@ export class SalvagedTasks {
         this.#slots.set(task.id, { key, offset });
       }
     }
+
     for (const [key, value] of records.scan(codec.UNFINISHED_RANGE))
       for (const task of codec.decodePack(value)) {
         observe(task);
@@ -81,6 +84,7 @@ export class SalvagedTasks {
         this.unfinished.set(task.id, task);
         this.#packKeys.set(task.id, key);
       }
+
     for (const id of incomplete) this.#dropLostPayloads(id);
   }
 
@@ -111,6 +115,7 @@ export class SalvagedTasks {
         { at, revision },
         ++counters.queuedSeq,
       );
+
     const { attempt, attempts } = task.status;
     this.unfinished.delete(id);
     this.#slots.delete(id);
@@ -138,7 +143,10 @@ export class SalvagedTasks {
     this.losses.push({ id, isFailed: true, reason });
   }
 
-  /** Also counts the jobs, and deletes the payloads and histories that no task refers to. */
+  /**
+   * Stores the changes. Also counts the jobs, and deletes the payloads and histories that no task
+   * refers to.
+   */
   write(): void {
     const records = this.#records;
     const counters = this.#counters;
@@ -153,6 +161,7 @@ export class SalvagedTasks {
         counters.payloadSeq = Math.max(counters.payloadSeq, id);
       }
     };
+
     for (const { key, pack, length } of this.#readFinished()) {
       const { ids, states } = pack.header;
       const outdated: number[] = [];
@@ -163,6 +172,7 @@ export class SalvagedTasks {
         else if (hasLine(states[offset]) || offset >= length) outdated.push(offset);
       }
       if (outdated.length === 0) continue;
+
       pack.replace(
         new Map(outdated.map((offset) => [offset, { state: 'empty', heldUntil: 0, task: null }])),
       );
@@ -171,12 +181,14 @@ export class SalvagedTasks {
         states.every((state) => state === 'empty') ? null : encodeFirst(pack, length),
       );
     }
+
     const finished = createFinishedTasks();
     for (const task of this.#failed.values()) {
       keep(task);
       addFinished(finished, task, 0);
     }
     records.write(takeFinished(finished, 0));
+
     const packs = new Map(records.keys(codec.UNFINISHED_RANGE).map((key) => [key, [] as Task[]]));
     for (const task of [...this.unfinished.values()].sort((a, b) => a.queuedSeq - b.queuedSeq)) {
       keep(task);
@@ -187,11 +199,15 @@ export class SalvagedTasks {
       if (tasks.length === 0) records.set(key, null);
       else records.readers.set(key, () => codec.encodeUnfinishedPack(withTextsFrom(read(), tasks)));
     }
+
     for (const key of [...unused, ...records.keys(codec.rangeOf('wd'))]) records.set(key, null);
     counters.counts = counts;
   }
 
-  /** A pack that was made again from the log can reach into the next one, so `length` cuts it. */
+  /**
+   * Yields the packs of finished tasks. A pack that was rebuilt from the log can overlap the next
+   * pack, so only its first `length` slots count.
+   */
   *#readFinished(): Generator<{ key: string; pack: FinishedPack; length: number }> {
     const keys = this.#records.keys(codec.FINISHED_RANGE);
     for (const [index, key] of keys.entries()) {
@@ -247,6 +263,7 @@ export class SalvagedTasks {
   #dropLostPayloads(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
     if (this.#isComplete(task)) return;
+
     const { result, history } = task.status;
     const hasResult = this.#isReadable(result?.payload);
     const part = !hasResult ? 'result' : this.#isReadable(task.input) ? 'history' : 'input';
@@ -256,7 +273,8 @@ export class SalvagedTasks {
       this.fail(id, reason);
       return;
     }
-    // The outcome stands. The error only prevents a retry.
+
+    // The finished task keeps its outcome. The added error only prevents a retry.
     const rest = this.#withReadableInput(this.#readTexts(task));
     const kept = withStatus(rest, {
       history: this.#isComplete(rest) ? history : null,
@@ -265,6 +283,7 @@ export class SalvagedTasks {
         errors: [...(result?.errors ?? []), { ...RECORD_LOST, message: reason }],
       },
     });
+
     const pack = this.#readPack(slot.key);
     const lines = pack.lines.toString().split('\n').with(slot.offset, encodeTask(kept));
     this.#records.set(

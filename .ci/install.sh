@@ -7,6 +7,15 @@
 
 export REQUIRED_TOOLS=''
 
+# Behind a proxy, NODE_EXTRA_CA_CERTS makes Node.js read all certificates at every start, which takes
+# longer than most of our commands. The tests start thousands of processes, but only npm needs the
+# certificates. npm's own setting replaces the built-in certificates, so those are added to the file.
+if [[ -f ${NODE_EXTRA_CA_CERTS:-} ]]; then
+  export npm_config_cafile=${npm_config_cafile:-$scratch/certificates.pem}
+  node -p 'tls.rootCertificates.join("\n")' | cat - "$NODE_EXTRA_CA_CERTS" >"$scratch/certificates.pem"
+  unset NODE_EXTRA_CA_CERTS
+fi
+
 # Each argument is PROGRAM=PACKAGE, where PROGRAM is a command or the path of an installed file.
 install_from_debian() {
   local missing=() pair

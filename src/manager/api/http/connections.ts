@@ -18,6 +18,8 @@ export class Connections {
   readonly #unknown = new Set<Socket>();
   /** The response to the last request of each connection. */
   readonly #lastResponses = new WeakMap<Socket, ServerResponse>();
+  /** The responses to pipelined requests that still wait for an earlier response to be sent. */
+  readonly #queuedResponses = new WeakMap<Socket, Set<ServerResponse>>();
   /** Connections that have sent invalid bytes. */
   readonly #ending = new WeakSet<Socket>();
 
@@ -41,6 +43,7 @@ export class Connections {
         this.#all.delete(socket);
         this.#unused.delete(socket);
         this.#unknown.delete(socket);
+        this.#closeQueuedResponses(socket);
       });
       if (isKnown === null) return;
       this.#unknown.add(socket);
@@ -84,6 +87,24 @@ export class Connections {
     if (this.#unused.size > 0) this.#unused.delete(socket);
     if (socket.writableNeedDrain) this.#keepReading(socket);
     this.#lastResponses.set(socket, response);
+    if (response.socket === null) this.#addQueuedResponse(socket, response);
+  }
+
+  #addQueuedResponse(socket: Socket, response: ServerResponse): void {
+    const queued = this.#queuedResponses.get(socket) ?? new Set<ServerResponse>();
+    this.#queuedResponses.set(socket, queued.add(response));
+    response.once('socket', () => queued.delete(response));
+  }
+
+  /**
+   * When a caller hangs up, Node.js closes only the response whose turn it is. But every request
+   * releases its share of the budgets on the event `close`, so the others need that event too.
+   */
+  #closeQueuedResponses(socket: Socket): void {
+    for (const response of this.#queuedResponses.get(socket) ?? []) {
+      response.destroy();
+      response.emit('close');
+    }
   }
 
   /**

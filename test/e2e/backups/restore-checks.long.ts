@@ -194,6 +194,10 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
 
   const smaller = { dump: sh('echo another format') };
   await declare({ cache: smaller });
+  t.match(await restore('shop.cache', id, '--test'), {
+    code: 1,
+    stderr: /has not passed its check: .*dump command has changed/,
+  });
   t.match(await restore('shop.cache', id), {
     code: 0,
     stderr: /Warning: .*dump command has changed/,

@@ -4,6 +4,7 @@ import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
+import { refuseRecreatedPaths } from '../../../src/worker/task/backups/isolation.js';
 import { openSandbox } from '../../../src/worker/task/backups/sandbox.js';
 import { temporary } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
@@ -69,3 +70,16 @@ t.test(
     );
   },
 );
+
+t.test('a load fails if it has created the directory of a lost volume again', async (t) => {
+  const folder = temporary(t);
+  const create = async (name: string): Promise<void> => {
+    mkdirSync(join(folder, name, 'data'), { recursive: true });
+  };
+  const loadInto = (name: string) =>
+    refuseRecreatedPaths(folder, ['present', 'lost'], () => create(name));
+  await create('present');
+
+  await t.resolves(loadInto('.restore-1-lost'));
+  await t.rejects(loadInto('lost'), { message: /has created .*lost\/data/ });
+});

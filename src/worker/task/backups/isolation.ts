@@ -1,5 +1,5 @@
 /* Keeps the temporary instance of a restore away from the data that the restore replaces. */
-import { realpathSync } from 'node:fs';
+import { existsSync, realpathSync } from 'node:fs';
 import { opendir, realpath, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isWithin } from '../../../cluster/queries/services.js';
@@ -38,6 +38,28 @@ export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Lo
           `service ${instance?.service} or its backup names the path ${path}, which has the old data until the restore is complete. Write \${${toVolumeReference(application, name)}} instead of that path, apply the file, and restore again`,
         );
     }
+}
+
+/**
+ * If a volume was lost, its old directory does not exist, so no sandbox can cover that directory. A
+ * script could create the path again and load the dump there. If the check is skipped, the switch
+ * would then set the loaded data aside. So this rejects if `load` has created such a path.
+ */
+export async function refuseRecreatedPaths(
+  volumesPath: string,
+  names: readonly string[],
+  load: () => Promise<void>,
+): Promise<void> {
+  const paths = names.map((name) => join(volumesPath, name, 'data'));
+  const missing = paths.filter((path) => !existsSync(path));
+
+  await load();
+
+  const created = missing.find((path) => existsSync(path));
+  if (created !== undefined)
+    throw new Error(
+      `the temporary instance or one of its commands has created ${created}, which is not the volume's directory until the restore is complete. Make your scripts take the path from QUORATE_VOLUME_NAME, and restore again`,
+    );
 }
 
 /** A failed restore must leave the old data as it was, and that includes the data in mounts. */

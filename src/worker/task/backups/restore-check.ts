@@ -49,15 +49,18 @@ export async function checkRestored(
   });
 
   for (const [dump, bytes] of sizes) {
-    const sizesDiffer = `a new dump has only ${bytes} bytes, but the backup has ${dump.bytes} bytes`;
-    if (isEnough(dump, bytes))
+    if (isEnough(dump, bytes)) {
       announce(context, `the restored data of ${dump.name} has passed its check`);
-    else if (dump.hasDumpChanged)
-      announce(
-        context,
-        `warning: look at the data of ${dump.name}: ${sizesDiffer}. The reason may be that the dump command has changed since the backup`,
-      );
-    else throw refuse([dump], sizesDiffer);
+      continue;
+    }
+
+    const sizesDiffer = `a new dump has only ${bytes} bytes, but the backup has ${dump.bytes} bytes`;
+    if (!dump.hasDumpChanged) throw refuse([dump], sizesDiffer);
+
+    const doubt = `${sizesDiffer}. The reason may be that the dump command has changed since the backup`;
+    // A test leaves no data that the user could look at, and a cron job reads only its exit code.
+    if (context.isTest) throw refuse([dump], doubt);
+    announce(context, `warning: look at the data of ${dump.name}: ${doubt}`);
   }
 }
 

@@ -15,7 +15,7 @@ import type { Loader, RestoredVolume } from '../../../protocol/volume-steps.js';
 import { markOwned } from '../../resources/volume-store.js';
 import { extractArchive } from './archive.js';
 import { announce, type RestoreContext, takeStep, type VolumeTaskContext } from './context.js';
-import { refuseOldPaths } from './isolation.js';
+import { refuseOldPaths, refuseRecreatedPaths } from './isolation.js';
 import { loadAndCheck, type StoredDump } from './load.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
 
@@ -72,7 +72,9 @@ async function fill(initial: RestoreContext): Promise<void> {
     for (const loader of await stopUsers(context)) {
       // The service may have been updated during the download.
       refuseOldPaths(context, loader);
-      await loadAndCheck(context, loader, dumps);
+      await refuseRecreatedPaths(staging.volumesPath, [...context.paths.keys()], () =>
+        loadAndCheck(context, loader, dumps),
+      );
     }
 
     announce(context, 'writing the new data to the disk');

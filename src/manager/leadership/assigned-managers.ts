@@ -17,6 +17,7 @@ export function withManagers(assignment: Assignment, task: Task, source: Source)
   const { run } = assignment;
   if (run.type === 'handler') return assignment;
   if (task.options.serviceId !== null) return withServiceManagers(assignment, task, source);
+
   const { state } = source;
   if (!isScheduled(state, task) || !hasRule(state, 'managersFilledAtStart')) return assignment;
   const addresses = source.formatManagers();
@@ -36,12 +37,14 @@ function withServiceManagers(assignment: Assignment, task: Task, source: Source)
     ? getVersion(service, instance.version)
     : getRolloutVersion(service, task.id);
   if (version.managers === undefined) return assignment;
+
   const template = rebindManagers(version, source.formatManagers());
   const own = instance || preflight ? template.task : template.beforeRollout;
   const run = (own?.run ?? {}) as FillableRun;
   const texts = [...COMMAND_FIELDS, 'env' as const].flatMap((field) =>
     run[field] == null ? [] : [[field, run[field]]],
   );
+
   return {
     ...assignment,
     run: { ...assignment.run, ...Object.fromEntries(texts) },

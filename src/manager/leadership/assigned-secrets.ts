@@ -5,7 +5,10 @@ import { findValue, listSecretIds, type SecretPins } from '../../model/secret.js
 import { getRegistry } from '../../protocol/image-name.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 
-/** Adds the values that an attempt needs, and the login for its image. Without a pin, the current one. */
+/**
+ * Adds the secret values that an attempt needs, and the registry login for its image. If `pins` has
+ * no version for a secret, the attempt gets that secret's current value.
+ */
 export function withSecrets(
   assignment: Assignment,
   { options, status }: Task,
@@ -16,15 +19,18 @@ export function withSecrets(
   // An older worker would copy fields that it does not know into the labels of a container.
   const features = nodes.get(status.nodeId as NodeId)?.capabilities?.features;
   if (!features?.includes('applicationSecrets')) return assignment;
+
   const values = listSecretIds(options).flatMap((id) => {
     const value = findValue(secrets.byId.get(id), pins[id]);
     return value === undefined ? [] : [[id, value]];
   });
+
   const { run } = assignment;
   const registry = run.type === 'container' ? getRegistry(run.image) : '';
   const secret = secrets.findPassword(options.application, registry);
   const user = secret?.logins.find((each) => each.registry === registry);
   const password = findValue(secret);
+
   return {
     ...assignment,
     ...(values.length > 0 && { secretValues: Object.fromEntries(values) }),

@@ -44,7 +44,10 @@ import { countCharacters, measureJson } from '../shared/json-size.js';
 import { measureView } from '../shared/page-size.js';
 import { withSecrets } from './assigned-secrets.js';
 
-/** Adds what depends on more than the task: its date, its rate limits, and its graph or service. May change `given`. */
+/**
+ * Adds the parts of an assignment that depend on more than the task itself: the date of the submit,
+ * the rate limits, and the task's workflow or service. May modify `given`.
+ */
 export function withContext(
   given: Assignment,
   spec: FullTask,
@@ -54,23 +57,29 @@ export function withContext(
   if (application !== '') Object.assign(given, { application });
   addPrefetch(given, spec, state);
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
+
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
   if (spec.options.kind === 'backup')
     return { ...assignment, volumeTask: spec.options.pinnedNodeId === null ? 'backup' : 'restore' };
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
+
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
   if (spec.own.links === null) return withSecrets(limited, spec, state);
+
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
-    // A parameter can be part of the image, which decides on the login.
+    // Parameters are filled in first: they can be part of the image name, which selects the login.
     ...withSecrets(withParents(limited, spec, state), spec, state),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
 }
 
-/** A worker that prefetches must count its slots. PERF: changes the assignment, as `withSubmit` does. */
+/**
+ * Marks a prefetched task, and says how many slots the task needs, because a worker that prefetches
+ * counts its own slots. PERF: modifies the assignment in place, as `withSubmit` does.
+ */
 function addPrefetch(assignment: Assignment, { options, status }: Task, state: ClusterState): void {
   if (status.prefetch === 'waiting') Object.assign(assignment, { prefetched: true });
   const { slots } = options.resources;
@@ -80,7 +89,10 @@ function addPrefetch(assignment: Assignment, { options, status }: Task, state: C
 
 /** A worker reads the rest of a longer history itself, so that an update stays small. */
 const FIRST_PAGE_BYTES = 32 << 10;
-/** With more entries the worker must ask anyway, and may have the first ones from an earlier run. */
+/**
+ * A history with more entries than this is not sent with the assignment. The worker has to request
+ * it anyway, and may still have the first entries from an earlier run.
+ */
 const MAX_INLINE_ENTRIES = 32;
 
 /** Adds what the steps of a handler need. PERF: changes the assignment, as `withSubmit` does. */
@@ -94,6 +106,7 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { history: header, state } = task.status;
   if (hasRule(reader.state, 'streams'))
     Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
+
   if (header === null || header.length + header.counts.value === 0) return;
   // The worker of a running attempt has its history already.
   const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;
@@ -111,8 +124,9 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
 });
 
 /**
- * Adds the queue, and what a handler's context tells about the submit. PERF: leaves out empty fields, and changes the
- * assignment itself, because V8 gives each spread copy with a new field a hidden class of its own.
+ * Adds the queue, and the details of the submit that a handler can read from its context.
+ * PERF: leaves out empty fields, and modifies the assignment in place, because V8 gives each spread
+ * copy with a new field a hidden class of its own.
  */
 function withSubmit(
   assignment: Assignment,
@@ -129,7 +143,10 @@ function withSubmit(
   });
 }
 
-/** Adds what a task gets from its array and its workflow. They are unfinished while it is. */
+/**
+ * Adds what a task inherits from its array and its workflow. These parents cannot finish before the
+ * task does, so they are still in `tasks`.
+ */
 function withParents(
   assignment: Assignment,
   spec: TaskSpec,
@@ -140,16 +157,19 @@ function withParents(
   const member = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
   const owner = getParent(member);
   const { array, inputs, matrix } = workflowOf(member) ?? {};
+
   const values = {
     ...(owner && workflowOf(owner)?.parameters),
     ...(matrix && getCombination(matrix, arrayIndex as number)),
   };
+
   const hasValues = Object.keys(values).length > 0;
   const placed = {
     ...assignment,
     ...(owner && { workflowId: owner.id, member: member.id.slice(owner.id.length + 1) }),
     ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
   };
+
   if (placed.run.type === 'handler') return hasValues ? { ...placed, parameters: values } : placed;
   const run = hasValues ? fillRun(placed.run, values) : placed.run;
   if (inputs === undefined) return { ...placed, run };
@@ -157,7 +177,7 @@ function withParents(
   return { ...placed, run: { ...run, env } };
 }
 
-/** For an instance, and for the `beforeRollout` task of its version. */
+/** The addresses, secret variables and files for an instance or a rollout task of a version. */
 function getRunConfig(
   state: Reader['state'],
   version: ServiceVersion,
@@ -165,7 +185,7 @@ function getRunConfig(
 ): RunConfig {
   const { secretEnv, files, addresses } = version.template;
   const references = addresses?.map((each) => {
-    // The stored text decides when an instance is outdated, so it must be the one that it gets.
+    // The stored text decides when an instance is outdated, so the instance must get that text.
     const stored = version.references?.[each.name]?.text;
     const isLive = stored === undefined || each.service === version.settings.id;
     return [
@@ -173,6 +193,7 @@ function getRunConfig(
       (isLive && resolveReference(state, version, each, ownNodeId)) || stored || '',
     ];
   });
+
   return {
     ...(references && { references: Object.fromEntries(references) }),
     ...(secretEnv && { secretEnv }),
@@ -191,6 +212,7 @@ function withInstance(
   const service = services.byId.get(serviceId) as Service;
   const { template, secrets } = getVersion(service, version);
   const { task, ports, healthCheck, shutdownDelay } = template;
+
   const staticPorts = ports.some((port) => !port.static) ? services.listStaticPorts() : [];
   const options = {
     ports: ports.filter(({ bind }) => !bind),
@@ -201,8 +223,10 @@ function withInstance(
     ...(template.isInApplication && service.update.maxUnavailable > 0 && { stopsFirst: true }),
     ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
   };
+
   const imageDigest = digest ?? findLocalImage(getVersion(service, version), status.nodeId);
   const healthyDeadline = getStartDeadline(service, getVersion(service, version));
+
   return {
     ...withSecrets(assignment, spec, state, secrets),
     ...(task.devices && { devices: task.devices }),
@@ -233,6 +257,7 @@ export function toTemporaryInstance(
   const { status } = restore;
   const task = { ...restore, ...toInstanceSpec(service, version), id: restore.id };
   const { devices: _, leaseDuration: _lease, ...assignment } = toAssignment(task, readPayload);
+
   return {
     ...withSecrets(withVolumes(assignment, task, state), task, state, version.secrets),
     ...(service.application && { application: service.application }),
@@ -252,7 +277,7 @@ export function toTemporaryInstance(
   };
 }
 
-/** For a preflight, or a `beforeRollout` task. */
+/** Completes the assignment of a preflight or of a `beforeRollout` task. */
 function withRollout(assignment: Assignment, spec: Task, state: Reader['state']): Assignment {
   const { services } = state;
   const service = services.byId.get(spec.options.serviceId as string) as Service;
@@ -261,6 +286,7 @@ function withRollout(assignment: Assignment, spec: Task, state: Reader['state'])
   const { template } = version;
   const nodeId = state.tasks.get(spec.id)?.status.nodeId ?? null;
   const imageDigest = version.imageDigest ?? findLocalImage(version, nodeId);
+
   return {
     ...withSecrets(assignment, spec, state, version.secrets),
     config: getRunConfig(state, version),
@@ -284,6 +310,7 @@ function getPreflightOptions(
       const isIsolated = old.task.run.type === 'container' && old.task.run.network !== 'host';
       return isIsolated || old.ports.some((each) => each.name === name);
     });
+
   return {
     service: service.id,
     ports: ports.filter((port) => port.static && mustBeFree(port)),
@@ -298,6 +325,7 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const settings = getQueueSettings(state.queues, name);
   const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
+
   const rateLimits = [
     settings.rateLimit && {
       key: name,
@@ -315,6 +343,7 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
 export function assignmentBytes(assignment: Assignment): number {
   const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
   const { secretValues, registryLogin } = assignment;
+
   let bytes = OVERHEAD_BYTES + measureView(run);
   for (const part of [
     headers,

@@ -70,10 +70,12 @@ export class ClusterClock {
     const coldStart = this.#coldStart;
     this.#coldStart = false;
     this.#remainingSlewMs = 0;
+
     if (Math.abs(errorMs) <= MAX_CLOCK_SKEW_MS) {
       this.#remainingSlewMs = errorMs;
       return null;
     }
+
     if (!coldStart || errorMs < 0)
       return { type: 'setClock', downtimeMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
     this.#time += errorMs;
@@ -84,6 +86,7 @@ export class ClusterClock {
     const nowMs = this.#clock.nowMs();
     const passedMs = Math.max(0, nowMs - this.#readAt);
     this.#readAt = nowMs;
+
     const maxSlewMs = passedMs * SLEW;
     const slewedMs = Math.min(maxSlewMs, Math.max(-maxSlewMs, this.#remainingSlewMs));
     this.#remainingSlewMs -= slewedMs;

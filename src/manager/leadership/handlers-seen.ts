@@ -47,6 +47,7 @@ export class HandlerHistory {
         : existing;
     gone.untilMs = nowMs;
     if (gone.nodes.size < MAX_NODES) gone.nodes.add(nodeId);
+
     this.#gone.delete(name);
     this.#gone.set(name, gone);
     if (this.#gone.size > MAX_NAMES)

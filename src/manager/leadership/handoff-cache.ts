@@ -3,10 +3,13 @@ import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import type { HandoffState } from '../peers/transport.js';
 
 const NONE: ReadonlySet<Session> = new Set();
-/** A longer time without a leader is an outage, and no ordinary failover. */
+/** A gap between leaders that is longer than this is an outage, not an ordinary failover. */
 const MIN_OUTAGE_MS = 4000;
 
-/** The last leader's handoff state, possibly this manager's own, for when this one leads next. */
+/**
+ * Keeps the latest handoff state, in case this manager becomes the next leader. The state comes
+ * from the most recent leader, which may have been this manager itself.
+ */
 export class HandoffCache {
   #last: HandoffState | null = null;
   #receivedAt: MonotonicTime = 0;
@@ -20,7 +23,10 @@ export class HandoffCache {
     this.#receivedAt = nowMs;
   }
 
-  /** When the last outage ended, if there is a leader now. This manager's start counts as one. */
+  /**
+   * When the last outage ended, assuming that there is a leader now. The time before this manager
+   * started counts as an outage.
+   */
   outageEndedAt(nowMs: MonotonicTime, clusterMs: ClusterTime): ClusterTime {
     const isEnding = this.#last === null || nowMs - this.#receivedAt > MIN_OUTAGE_MS;
     return isEnding ? clusterMs : this.#outageEndedAt;

@@ -93,9 +93,10 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
 };
 
 /**
- * The work of a leader. Created when the first entry of its own term is applied, so that the state
- * has everything committed before, and dropped when leadership is lost. All decisions follow from
- * the whole state; events only say when to decide again.
+ * The work of a leader. This object is created when the first entry of the leader's own term is
+ * applied, so the state already contains everything that earlier leaders committed. It is dropped
+ * when the leadership is lost. All decisions follow from the whole state, and events only say when
+ * to decide again.
  */
 export class Leadership implements ControllerContext {
   readonly term: Term;
@@ -127,7 +128,10 @@ export class Leadership implements ControllerContext {
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
   diskLevel: DiskLevel = 'ample';
-  /** Set by the notifier while no channel can deliver its messages. The heartbeats then stop. */
+  /**
+   * Set by the notifier while no channel can deliver its messages. The notifier then stops sending
+   * heartbeat notifications.
+   */
   isNobodyReachable = false;
   readonly #pauseActors = new PauseActors();
   readonly #controllers: readonly NamedController[];
@@ -142,6 +146,7 @@ export class Leadership implements ControllerContext {
     this.term = term;
     this.images = new NeededImages(host);
     this.handoffCache = handoffCache;
+
     const { config, clock, state } = host;
     const nowMs = clock.nowMs();
     this.startedAt = nowMs;
@@ -150,6 +155,7 @@ export class Leadership implements ControllerContext {
       ...handoffCache.blockingQueues,
       ...listStoredBlockingQueues(state),
     ]);
+
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
     this.watches = new Watches(
       {
@@ -164,13 +170,16 @@ export class Leadership implements ControllerContext {
       },
       config.timing.workerHeartbeatMs,
     );
+
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
     this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
     for (const node of alive) this.handlerHistory.update(node.id, node, state.nowMs);
+
     this.placement = callController(
       'placement',
       () => new PlacementController(this, () => this.#iterateSoon()),
     );
+
     const enabled = (Object.keys(CONTROLLERS) as ControllerName[]).filter(
       (name) => config.disabledControllers?.includes(name) !== true,
     );
@@ -197,6 +206,7 @@ export class Leadership implements ControllerContext {
         throw controllerError(name, error);
       }
     }
+
     switch (event.type) {
       case 'placeable':
       case 'started':
@@ -275,6 +285,7 @@ export class Leadership implements ControllerContext {
       this.bindAddresses.delete(nodeId);
       this.nodeProblems.delete(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);
+
     const watch = this.watches.get(nodeId);
     if (
       watch !== undefined &&
@@ -324,7 +335,7 @@ export class Leadership implements ControllerContext {
     const nowMs = this.host.clock.nowMs();
     this.liveness.recordHeartbeat(nodeId, session, nowMs);
     const watch = this.watches.open(nodeId, session, nowMs);
-    // Its worker can get assignments now.
+    // The node's worker can receive assignments now.
     this.placement.wake(nodeId);
     this.#iterateSoon();
     return watch;
@@ -348,13 +359,14 @@ export class Leadership implements ControllerContext {
   }
 
   /**
-   * Returns attempts that were never sent to the node's worker, so that they do not count as a try
-   * of their tasks. Must be proposed before the node loses its attempts. Those that an earlier
-   * leader assigned count as sent.
+   * Returns a report that releases the attempts which the node's worker never received, so that
+   * they do not count against their tasks' attempts. The report must be proposed before the node
+   * loses its attempts. Attempts that an earlier leader assigned count as sent.
    */
   releaseUnsent(nodeId: NodeId): Command[] {
     const node = this.host.state.nodes.get(nodeId);
     if (node === undefined || node.state === 'lost') return [];
+
     const items: ReportItem[] = [];
     for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
@@ -364,10 +376,14 @@ export class Leadership implements ControllerContext {
       // The worker may have the attempt, with only its confirmation missing, so the lease is held.
       items.push(task.options.exclusive ? { ...item, lease: 'held' } : item);
     }
+
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];
   }
 
-  /** In a new timeline, an attempt starts only after any predecessor from the old one is dead. */
+  /**
+   * After a recovery, an exclusive attempt from the old timeline may still be running. A new
+   * attempt therefore gets its lease only once any old lease must have expired.
+   */
   mayGrantLease(task: Task): boolean {
     const { state } = task.status;
     return (
@@ -392,6 +408,7 @@ export class Leadership implements ControllerContext {
       const isRegistering = node !== undefined && node.incarnation === incarnation;
       const session = isRegistering ? node.session : (heartbeat.session as Session);
       if (session === 0) continue;
+
       this.liveness.recordHeartbeat(nodeId, session, nowMs);
       this.busy.recordHeartbeat(nodeId, session, blockedMs, nowMs);
     }

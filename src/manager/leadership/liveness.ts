@@ -42,7 +42,7 @@ interface Lease {
   lastSeenAt: number;
   /** False until this leader has seen the node: it may still be looking for its new leader. */
   seenByLeader: boolean;
-  /** It was silent under the last leader. */
+  /** Whether the node was already silent under the previous leader. */
   readonly wasSilent: boolean;
 }
 
@@ -111,7 +111,7 @@ export class Liveness {
     return this.#leases.has(nodeId);
   }
 
-  /** Starts a leadership. `silent` has the sessions that were silent under the last one. */
+  /** Starts a leadership. `silent` has the sessions that were silent under the previous leader. */
   begin(
     nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>,
     silent: ReadonlySet<Session>,
@@ -158,6 +158,7 @@ export class Liveness {
       if (declaration?.session === session) declaration.seenSince = true;
       return;
     }
+
     if (lease.session !== session) return;
     lease.lastSeenAt = nowMs - this.#stalledMs;
     lease.seenByLeader = true;
@@ -189,13 +190,17 @@ export class Liveness {
       if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
   }
 
-  /** The next nodes to declare lost, each once until `declarationFailed` or `admit`. */
+  /**
+   * Returns the next nodes to declare lost. A node is not returned again unless `declarationFailed`
+   * or `admit` is called for it.
+   */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = nowMs - this.#stalledMs;
     const lost = this.#newlyLost(leaseTime);
     for (const [nodeId, declaration] of this.#declared)
       if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
         lost.push({ nodeId, session: declaration.session });
+
     for (const { nodeId, session } of lost) {
       this.#leases.delete(nodeId);
       this.#declared.set(nodeId, {
@@ -249,20 +254,22 @@ export class Liveness {
   }
 
   /**
-   * Returns the sessions that this leader has seen before, and not for a third of a lease or more.
-   * Leaves out the nodes whose silence an outage explains, so the next leader gives them a full
-   * lease. PERF: iterates over silent nodes only.
+   * Returns the sessions that were seen before, but have now been silent for at least a third of a
+   * lease. Leaves out the nodes whose silence an outage explains, so the next leader gives them a
+   * full lease. PERF: iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
     const leaseTime = nowMs - this.#stalledMs;
     const cutoff = leaseTime - this.#options.leaseMs * HANDOFF_SILENCE;
     if (this.#isMassOutage(this.#countSilent(cutoff))) return [];
+
     const sessions: Session[] = [];
     for (const lease of this.#leases.values()) {
       if (lease.lastSeenAt > cutoff) break;
       if (this.#isSilentSinceOutage(lease)) continue;
       if (lease.seenByLeader || lease.wasSilent) sessions.push(lease.session);
     }
+
     for (const declaration of this.#declared.values())
       if (!declaration.seenSince) sessions.push(declaration.session);
     return sessions;

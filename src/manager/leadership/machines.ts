@@ -35,6 +35,7 @@ export class Machines {
         this.proxyPolledAt ?? Number.NEGATIVE_INFINITY,
         nowMs - proxySilentMs,
       );
+
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     this.#reports.set(server, { status, at: nowMs });
@@ -56,8 +57,9 @@ export class Machines {
   }
 
   /**
-   * Describes the quorum of running voters that has the best disks: its worst disk level, the write
-   * rate (bytes per second) that cannot fill it unnoticed, and the bytes of tasks that still fit.
+   * Describes the quorum of running voters that has the best disks. Returns the worst disk level in
+   * that quorum, a write rate (bytes per second) at which no disk can fill up unnoticed, and how
+   * many bytes of tasks still fit.
    */
   getQuorumDisks(
     voters: readonly ServerId[],
@@ -74,13 +76,16 @@ export class Machines {
         capacity: getCapacityBytes(disk),
       }))
       .sort((a, b) => compareLevels(a.level, b.level) || b.rate - a.rate);
+
     const quorum = bestFirst.slice(0, majority(voters.length));
     const level = quorum.at(-1)?.level ?? 'ample';
+
     // Normally only that quorum sets the pace, so that a minority cannot slow down submits. Once
     // submits are rejected, cancels are paced by every disk that still accepts entries.
     const paced = isAtLeast(level, 'short')
       ? bestFirst.filter((disk) => disk.level !== 'full' || level === 'full')
       : quorum;
+
     return {
       level,
       writeRate: Math.min(safeWriteRate(null), ...paced.map(({ rate }) => rate)),

@@ -12,7 +12,7 @@ import {
 import type { LeadershipHost } from './controllers/controller.js';
 
 const TASKS_PER_SLICE = 2000;
-/** The result of a search is used again for this long for each slice that it has filled. */
+/** A search's result is cached for this long per full slice, so a costly search runs less often. */
 const REUSE_MS_PER_SLICE = 100;
 
 /** The images of unfinished tasks, of schedules, and of the versions that services keep. */
@@ -33,10 +33,12 @@ export class NeededImages {
     images: readonly string[],
   ): Promise<{ unneededImages: string[]; olderImages: string[] }> {
     if (images.length === 0) return { unneededImages: [], olderImages: [] };
+
     if (this.#names === null || this.#host.clock.nowMs() >= this.#expiresAt)
       this.#names = this.#search();
     const names = await this.#names;
     const older = addDefinitions(names, this.#host.state);
+
     const spare = images
       .filter((image) => !names.has(image))
       .map((image) => ({ image, createdAt: older.get(normalizeImageName(image)) ?? -1 }))
@@ -50,12 +52,14 @@ export class NeededImages {
   async #search(): Promise<ImageNames> {
     const { state, clock } = this.#host;
     this.#expiresAt = Number.POSITIVE_INFINITY;
+
     const names = new ImageNames();
     let count = 0;
     for (const task of state.tasks.values()) {
       names.add(task.run, workflowOf(task));
       if (++count % TASKS_PER_SLICE === 0) await new Promise<void>((resume) => clock.soon(resume));
     }
+
     this.#expiresAt = clock.nowMs() + Math.floor(count / TASKS_PER_SLICE) * REUSE_MS_PER_SLICE;
     return names;
   }
@@ -67,6 +71,7 @@ export class NeededImages {
  */
 function addDefinitions(names: ImageNames, state: ClusterState): Map<string, ClusterTime> {
   for (const { task } of state.schedules.values()) names.add(task.run, workflowOf(task));
+
   const older = new Map<string, ClusterTime>();
   for (const service of state.services.byId.values()) {
     const inUse = listVersionsInUse(state, service);
@@ -102,12 +107,13 @@ function listImageRuns({ template, imageDigest }: ServiceVersion) {
 
 class ImageNames {
   readonly #exact = new Set<string>();
-  /** A name with a parameter stands for all that begin like it. */
+  /** An image name with a parameter, such as `app:${tag}`, matches every name with that prefix. */
   readonly #prefixes = new Set<string>();
 
   add(run: StoredRun, workflow?: WorkflowSpec): void {
     for (const member of workflow?.template ? [workflow.template] : (workflow?.members ?? []))
       this.add(member.run, member.links?.workflow);
+
     if (run.type !== 'container') return;
     const parameterAt = run.image.indexOf('$');
     if (parameterAt < 0) this.#exact.add(normalizeImageName(run.image));

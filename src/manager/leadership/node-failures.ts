@@ -25,8 +25,8 @@ interface History {
 }
 
 /**
- * The attempts that failed on each node during this leadership. Lists of failed tasks lack most of
- * those of a broken node, because its tasks succeed elsewhere.
+ * The attempts that failed on each node during this leadership. A list of failed tasks would miss
+ * most failures of a broken node, because the tasks are retried and succeed on other nodes.
  */
 export class NodeFailures {
   readonly #byNode = new Map<NodeId, History>();
@@ -39,13 +39,16 @@ export class NodeFailures {
     const node = nodes.get(nodeId);
     // An exclusive attempt can end after its node was removed.
     if (node === undefined) return;
+
     const history = this.#byNode.get(nodeId) ?? { intervals: [], last: [] };
     this.#byNode.set(nodeId, history);
     const { intervals, last } = history;
+
     const interval = Math.floor(nowMs / INTERVAL_MS);
     const current = intervals.at(-1);
     if (current?.interval === interval) current.count++;
     else if (intervals.push({ interval, count: 1 }) > INTERVALS) intervals.shift();
+
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
     if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
@@ -54,7 +57,7 @@ export class NodeFailures {
         this.#rateErrors.set(rate, error);
   }
 
-  /** How many failed in the last quarter of an hour. */
+  /** How many attempts failed on the node in the last quarter of an hour. */
   count(nodeId: NodeId, nowMs: ClusterTime): number {
     const oldest = Math.floor(nowMs / INTERVAL_MS) - INTERVALS + 1;
     let sum = 0;
@@ -68,7 +71,9 @@ export class NodeFailures {
     return this.#byNode.get(nodeId)?.last ?? [];
   }
 
-  /** The last error of that kind of work, however much else has failed since. */
+  /**
+   * The last error of the kind of work that `rate` measures, even if other work has failed since.
+   */
   lastError(rate: FailureRate): string | null {
     return this.#rateErrors.get(rate) ?? null;
   }

@@ -15,7 +15,7 @@ export function recallPrefetched(
 ): void {
   if (!commands.some(mayBlockStarts)) return;
   for (const node of state.nodes.values()) {
-    // On any other node each task has a slot, and starts as soon as it arrives.
+    // If a node has no more tasks than slots, each task starts as soon as it arrives.
     if (node.used.slots <= node.capacity.slots) continue;
     for (const task of node.assigned.values())
       if (mustBeHandedBack(state, task, node))

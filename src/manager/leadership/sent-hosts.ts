@@ -43,6 +43,7 @@ export class SentHosts {
   take(state: ClusterState): { hosts: ApplicationHosts } | null {
     if (!this.#isDue) return null;
     this.#isDue = false;
+
     const hosts: Record<string, readonly HostEntry[]> = {};
     for (const [application, sent] of this.#sent) {
       if (sent !== null) continue;

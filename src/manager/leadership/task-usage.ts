@@ -42,6 +42,7 @@ export class TaskUsages {
     for (const { taskId: id, epoch, used } of reported ?? []) {
       const task = node.assigned.get(taskId(id));
       if (task?.status.epoch !== epoch || tasks.has(id)) continue;
+
       const earlier = before?.get(id);
       let history = earlier?.epoch === epoch ? earlier.history : NO_HISTORY;
       if (task.options.kind === 'instance' && used !== undefined) {
@@ -51,6 +52,7 @@ export class TaskUsages {
       }
       tasks.set(id, { epoch, used, at, history });
     }
+
     this.#byNode.set(node.id, reported === undefined ? null : { tasks, nearLimit });
   }
 
@@ -74,7 +76,9 @@ export class TaskUsages {
   }
 }
 
-/** A full history loses every second point, and then takes new points half as often. */
+/**
+ * Appends a point. A full history drops every second point, and then accepts points half as often.
+ */
 function extend(history: readonly MemoryPoint[], point: MemoryPoint): readonly MemoryPoint[] {
   const [first, second] = history;
   const last = history.at(-1);

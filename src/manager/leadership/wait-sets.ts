@@ -30,13 +30,13 @@ export interface Wait {
 
 export interface WaitSet {
   readonly id: string;
-  /** The id of the token that created it, or empty. */
+  /** The id of the token that created the set, or empty. */
   readonly owner: string;
   readonly byKey: Map<number, Wait>;
   /** In the order in which they became due. */
   readonly due: Set<Wait>;
   readonly large: Set<Wait>;
-  /** The newest poll while it is open. Any other must end. */
+  /** The newest poll, while it is open. A new poll ends the previous poll. */
   poll: { wake(): void } | null;
   usedAt: MonotonicTime;
 }
@@ -50,7 +50,7 @@ export class WaitSets {
   readonly #byTask = new Map<string, Set<Wait>>();
   #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
-  /** A set beyond the limit is not kept, and takes no waits. */
+  /** If `MAX_WAIT_SETS` is reached, the returned set is not stored and accepts no waits. */
   create(id: string, owner: string, nowMs: MonotonicTime): WaitSet {
     const set: WaitSet = {
       id,
@@ -65,7 +65,7 @@ export class WaitSets {
     return set;
   }
 
-  /** The set of another owner does not exist for a caller. */
+  /** Returns null if the set does not exist or belongs to another owner. */
   find(id: string, owner: string): WaitSet | null {
     const set = this.#sets.get(id);
     return set?.owner === owner ? set : null;
@@ -76,6 +76,7 @@ export class WaitSets {
     const { key, taskId } = request;
     if (set.byKey.has(key)) return true;
     if (this.size >= MAX_WAITS || !this.#sets.has(set.id)) return false;
+
     const wait = { request, set };
     set.byKey.set(key, wait);
     this.#byTask.set(taskId, (this.#byTask.get(taskId) ?? new Set<Wait>()).add(wait));
@@ -87,6 +88,7 @@ export class WaitSets {
   remove(set: WaitSet, key: number): void {
     const wait = set.byKey.get(key);
     if (wait === undefined) return;
+
     set.byKey.delete(key);
     set.due.delete(wait);
     set.large.delete(wait);

@@ -1,3 +1,14 @@
+/**
+ * Sends each worker its assignments. A worker opens a *watch*, which is a stream of updates:
+ *
+ * - A `set` lists everything that is assigned to the node. Every watch begins with a set.
+ * - A `change` lists the attempts to start and to stop since the previous update.
+ * - A `heartbeat` shows that the leader is alive while nothing changes.
+ * - An `end` says why the watch is over.
+ *
+ * The leader also tracks which assignments each worker has confirmed. If a node is lost, the
+ * attempts that its worker never received are released, and do not count against their tasks.
+ */
 import { toAssignment } from '../../cluster/queries/views.js';
 import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
@@ -30,7 +41,7 @@ export interface WatchSource {
   formatManagers(): string;
 }
 
-/** If more starts and stops wait for a slow reader, it gets the whole set instead. */
+/** If more changes than this are waiting for a slow reader, the reader gets a whole set instead. */
 const MAX_PENDING = 4096;
 /** Updates are split after the assignment that reaches this size, as workers limit their length. */
 const MAX_UPDATE_BYTES = 4 << 20;
@@ -48,13 +59,21 @@ export class Watch
 {
   readonly nodeId: NodeId;
   readonly session: Session;
-  /** Whether the reader calls `received`. If not, reading the next update confirms the last. */
+  /**
+   * Whether the reader calls `received`. If not, asking for an update confirms the previous update.
+   */
   confirms = false;
-  /** It gets no heartbeats. Only for readers that confirm: they can probe their connection. */
+  /**
+   * A quiet watch gets no heartbeats. Only a reader that confirms updates can be quiet, because
+   * such a reader can probe its connection itself.
+   */
   isQuiet = false;
   /** The worker may act for any node, so it serves this node without owning its name. */
   isOfAdmin = false;
-  /** The next set has changes of volumes, if only empty ones, after which a worker lists its own. */
+  /**
+   * Whether the next set must include volume changes, even if they are empty. Receiving volume
+   * changes makes a worker scan its volumes.
+   */
   isScanDue = false;
   /** The next set asks the worker to delete these copies, which it has set aside. */
   readonly copiesToDelete: VolumeRef[] = [];
@@ -102,6 +121,7 @@ export class Watch
 
   next(): Promise<IteratorResult<AssignmentUpdate, undefined>> {
     if (!this.confirms) while (this.#sent.length > 0) this.received();
+
     const update = this.#take();
     if (update !== null) return Promise.resolve({ done: false, value: update });
     if (this.#ended) return Promise.resolve({ done: true, value: undefined });
@@ -174,7 +194,7 @@ export class Watch
     this.#heartbeatDue = !this.isQuiet;
   }
 
-  /** Sends the next update if the reader is waiting. Returns whether it got something. */
+  /** Sends the next update if the reader is waiting. Returns whether the reader got anything. */
   flush(): boolean {
     if (this.#pendingRead === null) return false;
     const update = this.#take();
@@ -201,13 +221,16 @@ export class Watch
   #take(): AssignmentUpdate | null {
     const update = this.#build();
     if (update === null) return null;
+
     const assignments = getAssignments(update);
     this.#sent.push(assignments.map(({ epoch }) => epoch));
-    // A worker starts an attempt before it confirms it, so these count as received when they are sent.
+    // A worker starts an attempt before confirming it. So an attempt of a task that may run at most
+    // once counts as received as soon as it is sent.
     for (const { taskId, epoch, maxAttempts } of assignments) {
       const task = maxAttempts === 1 ? this.#source.state.tasks.get(taskId as TaskId) : undefined;
       if (task !== undefined && isAtMostOnce(task)) this.#onConfirmed(this, [epoch]);
     }
+
     return update;
   }
 
@@ -217,6 +240,7 @@ export class Watch
       this.#last = null;
       return update;
     }
+
     const { term, state } = this.#source;
     if (this.#setDue) {
       this.#clearPending();
@@ -226,6 +250,7 @@ export class Watch
       const deleteCopies = this.copiesToDelete.splice(0);
       const volumes = changes && { ...changes, ...(deleteCopies.length > 0 && { deleteCopies }) };
       this.isScanDue = false;
+
       return {
         type: 'set',
         term,
@@ -237,6 +262,7 @@ export class Watch
         ...this.hosts.take(state),
       };
     }
+
     if (
       this.#starts.size > 0 ||
       this.#stops.length > 0 ||
@@ -261,15 +287,18 @@ export class Watch
         start.push(assignment);
         this.hosts.require(state, task);
       }
+
       const stop = this.#stops.slice();
       this.#stops.length = 0;
       this.#heartbeatDue = false;
       const grown = this.#appended.size === 0 ? null : this.#listHistories(this.#appended);
       if (this.#appended.size > 0) this.#appended.clear();
       const hosts = this.hosts.take(state);
+
       if (start.length > 0 || stop.length > 0 || grown !== null || hosts !== null)
         return { type: 'change', term, revision: state.revision, start, stop, ...grown, ...hosts };
     }
+
     if (!this.#heartbeatDue) return null;
     this.#heartbeatDue = false;
     return { type: 'heartbeat', term, revision: state.revision };
@@ -306,16 +335,18 @@ export class Watch
       this.hosts.require(this.#source.state, task);
       const reason = getStopCause(task);
       if (reason !== null) stop.push(toStopRequest(task.id, task.status.epoch, reason));
+
       if (bytes < MAX_UPDATE_BYTES) {
         const assignment = this.#toAssignment(task);
         bytes += assignmentBytes(assignment);
         assignments.push(assignment);
       } else {
         later.push(task.status.epoch);
-        // The worker already has those that are running.
+        // The worker already has the assignments of running tasks.
         if (task.status.state === 'assigned') this.#starts.set(task.id, task.status.epoch);
       }
     }
+
     return later.length === 0 ? { assignments, stop } : { assignments, stop, later };
   }
 }
@@ -332,7 +363,10 @@ export const toStopRequest = (
 const getAssignments = (update: AssignmentUpdate): readonly Assignment[] =>
   update.type === 'set' ? update.assignments : update.type === 'change' ? update.start : [];
 
-/** At most one watch for each node. PERF: touches only those with changes or a due heartbeat. */
+/**
+ * The watches of all nodes, at most one per node. PERF: only the watches with changes or a due
+ * heartbeat are visited.
+ */
 export class Watches {
   readonly #byNode = new Map<NodeId, Watch>();
   readonly #dirty = new Set<Watch>();
@@ -379,6 +413,7 @@ export class Watches {
     const unconfirmed = this.#unconfirmed.get(nodeId);
     if (unconfirmed === undefined) this.#unconfirmed.set(nodeId, new Map([[epoch, taskId]]));
     else unconfirmed.set(epoch, taskId);
+
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.start(taskId, epoch);
@@ -389,6 +424,7 @@ export class Watches {
     // The attempt is over, and may never be sent.
     if (request.reason === 'superseded')
       this.#unconfirmed.get(nodeId)?.delete(request.epoch as Epoch);
+
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(request);
@@ -411,7 +447,7 @@ export class Watches {
     }
   }
 
-  /** They are part of a whole set. */
+  /** Sends a whole set if the node has volume changes, because only a set can carry them. */
   sendVolumeChanges(nodeId: NodeId): void {
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined || getVolumeChanges(this.#source.state, nodeId) === null) return;
@@ -419,7 +455,7 @@ export class Watches {
     this.#dirty.add(watch);
   }
 
-  /** Makes the worker look at its directory of volumes now. It registers if that has changed. */
+  /** Makes the worker scan its volume directory now, and register again if anything has changed. */
   requestVolumeScan(nodeId: NodeId): void {
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;

@@ -16,6 +16,7 @@ export function dateController({ host, time }: ControllerContext): Controller {
       const voters = host.voters();
       const date = host.machines.clocks.date(voters, now.monotonic);
       if (date === null) return;
+
       const before = new Set(skewedClocks.map(({ server }) => server));
       skewedClocks = host.machines.clocks.findSkewed(voters, now.monotonic);
       for (const skewed of skewedClocks) {
@@ -25,12 +26,14 @@ export function dateController({ host, time }: ControllerContext): Controller {
             skewMs: Math.round(skewed.skewMs),
           });
       }
+
       const handOverIfWrong = (): void => {
         if (skewedClocks.some(({ server }) => server === host.config.serverId))
           host.stepDown('clockWrong');
       };
       const command = time.synchronize(date, lastClockSegment(clockSegments));
       if (command === null) return handOverIfWrong();
+
       const { downtimeMs, aheadMs } = command;
       const message =
         downtimeMs > 0
@@ -50,7 +53,7 @@ export const timerController = ({ stats }: ControllerContext): Controller => ({
     const dueAt = nextDueMs(state);
     if (dueAt === null || dueAt > now.cluster) return;
     stats.ticks += 1;
-    // What the last batch has left over does not wait for the replica's next tick.
+    // If the last batch has left due timers unhandled, continue without waiting for the next tick.
     const { deadlines, nowMs } = state;
     const requeue =
       nextWaitEndsAt(state) <= nowMs || (deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= nowMs;

@@ -27,20 +27,23 @@ import type { Watches } from '../watches.js';
 /** One duty of the leader: a function from state and time to commands that the runner proposes. */
 export interface Controller {
   /**
-   * When it runs; by default in each tick. iteration: also in each iteration of the replica's loop
-   * that has applied entries, and after each decision has settled.
-   * afterIo: in each tick, but only after the requests that had arrived by then were read.
+   * When the controller runs. By default it runs in each tick.
+   *
+   * - `iteration`: It also runs in each iteration of the replica's loop that has applied entries,
+   *   and after each decision has settled.
+   * - `afterIo`: It runs in each tick, but only after the requests that had arrived by then have
+   *   been read.
    */
   readonly trigger?: 'iteration' | 'afterIo';
-  /** If set, it runs when the leadership begins, and then at most this often. */
+  /** If set, the controller runs when the leadership begins, and then at most this often. */
   readonly intervalMs?: number;
-  /** It does not run while this many of its decisions are waiting for their commit. Default 1. */
+  /** The controller does not run while this many of its decisions are uncommitted. Default 1. */
   readonly maxInFlight?: number;
   /** The runner stops iterating at `maxInFlight`, so code after a `yield` may not run. */
   reconcile(state: ClusterState, now: Now): Iterable<Decision>;
   /**
-   * For how long it has nothing to do, unless the state changes. An idle manager sleeps through
-   * ticks, so a controller without this may run only twice a second.
+   * For how long the controller has nothing to do, unless the state changes. An idle manager sleeps
+   * through ticks, so a controller without this method may run only twice a second.
    */
   idleMs?(state: ClusterState, now: Now): number;
   /** Called for each event of an applied log entry. */

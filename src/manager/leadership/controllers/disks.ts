@@ -2,8 +2,9 @@ import { getDiskLevel, isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**
- * Checks the free space of the managers' disks. If it is out in every quorum, running tasks may
- * finish, but none is started.
+ * Checks the free space of the managers' disks. If every quorum includes a disk that is out of
+ * space, running tasks may finish, but no new task is started. A leader whose own disk is short
+ * steps down if a quorum of other managers has enough space.
  */
 export function diskController(context: ControllerContext): Controller {
   const { host } = context;
@@ -13,6 +14,7 @@ export function diskController(context: ControllerContext): Controller {
       const { machines, config } = host;
       const voters = host.voters();
       context.diskLevel = machines.getQuorumDisks(voters, nowMs).level;
+
       const space = machines.getStatus(config.serverId, nowMs)?.disk ?? null;
       const isShort = space !== null && isAtLeast(getDiskLevel(space), 'short');
       if (isShort && voters.includes(config.serverId) && !isAtLeast(context.diskLevel, 'short'))

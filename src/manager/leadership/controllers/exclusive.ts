@@ -37,6 +37,7 @@ export function revocationController({ host, startedAt }: ControllerContext): Co
     idleMs: ({ revoked }) => (revoked.size > 0 ? 0 : Number.POSITIVE_INFINITY),
     *reconcile({ revoked, hasOldLeases }) {
       const nowMs = host.clock.nowMs();
+
       const commands: Command[] = [];
       const expired: Epoch[] = [];
       for (const task of revoked) {
@@ -49,9 +50,11 @@ export function revocationController({ host, startedAt }: ControllerContext): Co
           commands.push({ type: 'expireLease', taskId: task.id, epoch });
         }
       }
+
       if (hasOldLeases && nowMs - startedAt >= leaseWaitMs(MAX_LEASE_DURATION_MS))
         commands.push({ type: 'expireOldLeases' });
       if (commands.length === 0) return;
+
       yield {
         commands,
         settled(outcomes) {

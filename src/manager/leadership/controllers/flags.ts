@@ -1,7 +1,9 @@
 import { sameJson } from '../../../cluster/codec/json.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Stores the flags of the members, so that a later leader knows those of a manager that is down. */
+/**
+ * Stores each manager's flags, so that a later leader knows the flags of a manager that is down.
+ */
 export const flagsController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile({ settings }) {

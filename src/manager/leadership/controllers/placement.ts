@@ -46,7 +46,7 @@ export class PlacementController implements Controller {
     if (node) this.scheduler.reopen(node);
   }
 
-  /** Assigns nothing until `work` has ended, so it must not wait for a client or a worker. */
+  /** Assigns nothing until `work` has ended. So `work` must not wait for a client or a worker. */
   async holdDuring(work: () => Promise<void>): Promise<void> {
     this.#holds++;
     try {
@@ -66,9 +66,11 @@ export class PlacementController implements Controller {
     if (isAtLeast(this.#context.diskLevel, 'out')) return;
     if (now.monotonic >= this.#sweepAt) this.#sweep(state, now.monotonic);
     if (!this.#isWoken) return;
+
     this.#isWoken = false;
     const pairs = this.#plan(MAX_PAIRS, now.cluster);
     if (pairs.length === 0) return;
+
     yield {
       commands: [{ type: 'assign', pairs }],
       bytes: pairs.length * PAIR_BYTES,
@@ -82,25 +84,29 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * Returns the assignments to add to the batch, or null: those that the next pass
-   * would make, if that can be known. So their tasks wait for one commit instead of two.
+   * Returns the assignments to add to a batch that is about to be proposed, or null. These are the
+   * assignments that the next pass would make after the batch is applied, if that can be predicted.
+   * The tasks then wait for one commit instead of two.
    */
   complete({ at, commands }: CommandBatch, maxBytes: number): Command | null {
     const { host, diskLevel } = this.#context;
     const { state } = host;
     const mayPlace = this.scheduler.inFlight.add(state, commands, at);
     if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
+
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const pairs = this.#plan(maxPairs, at);
     const { inFlight, prefetcher } = this.scheduler;
     inFlight.complete(state, pairs);
-    // Until a pass is complete, a task that is left may yet find a free slot.
+
+    // Prefetch only after a complete pass. Until then, a remaining task may still find a free slot.
     const prefetched = this.#isPassComplete
       ? prefetcher.plan(commands, pairs, maxPairs - pairs.length, at)
       : [];
     this.#cutToBudget(prefetched, pairs);
     inFlight.complete(state, prefetched);
     this.#context.stats.planned += prefetched.length;
+
     if (pairs.length + prefetched.length === 0) return null;
     return { type: 'assign', pairs: [...pairs, ...prefetched] };
   }
@@ -117,10 +123,12 @@ export class PlacementController implements Controller {
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
     this.#isPassComplete = false;
     if (this.#holds > 0) return [];
+
     const pairs = this.scheduler.plan(...args);
     const isCut = this.#cutToBudget(pairs, []);
     this.#context.stats.planned += pairs.length;
     this.#isPassComplete = !isCut && !this.scheduler.hasMore;
+
     if (!this.#isPassComplete) {
       this.wake();
       this.#iterateSoon();
@@ -129,11 +137,13 @@ export class PlacementController implements Controller {
   }
 
   /**
-   * The assignments have the texts of their tasks. Removes the pairs that exceed the budget together
-   * with the `earlier` ones of their batch, and returns whether there were any. They are planned again.
+   * Assigning a task can require reading the task's texts from disk, and each batch has a budget
+   * for such reads. Removes the pairs that exceed the budget, counting the `earlier` pairs of the
+   * same batch too. Returns whether any pairs were removed. Their tasks are planned again later.
    */
   #cutToBudget(pairs: AssignedPair[], earlier: readonly AssignedPair[]): boolean {
     if (pairs.length === 0) return false;
+
     const weigh = weighPackReads(this.#context.host.state);
     let count = 0;
     let bytes = 0;
@@ -143,6 +153,7 @@ export class PlacementController implements Controller {
       bytes += weigh(taskId);
       count += 1;
     }
+
     return pairs.splice(count).length > 0;
   }
 
@@ -150,6 +161,7 @@ export class PlacementController implements Controller {
     this.#sweepAt = nowMs + REPLAN_MS;
     this.wake();
     if (!anyPlaceable(state.queues)) return;
+
     this.#unswept ??= state.nodes.values();
     for (let i = 0; i < SWEPT_NODES && this.#unswept !== null; i++) {
       const next = this.#unswept.next();

@@ -1,9 +1,9 @@
 import type { Controller } from './controller.js';
 import type { PlacementController } from './placement.js';
 
-/** A generous size of a command without its victims, and of each victim. */
+/** A generous estimate of the size of a command without its victims, and of each victim. */
 const PART_BYTES = 256;
-/** The pause after a plan, for each thousand things that it has looked at. That bounds its share of CPU. */
+/** The pause after a plan, per thousand visits that the plan made. This bounds the use of CPU. */
 const PAUSE_MS = 10;
 
 /** Stops preemptible jobs for work that finds no room. */
@@ -21,10 +21,12 @@ export function preemptionController({
         : Number.POSITIVE_INFINITY,
     *reconcile(_, now) {
       if (!placement.mayAssign || now.monotonic < nextAt) return;
+
       const hadReservations = !reservations.firm.isEmpty;
       const commands = preemptions.plan(now.cluster);
       nextAt = now.monotonic + PAUSE_MS * Math.floor(preemptions.visits / 1000);
       if (hadReservations || !reservations.firm.isEmpty) placement.wake();
+
       const parts = commands.reduce((sum, { victims }) => sum + 1 + victims.length, 0);
       if (parts > 0) yield { commands, bytes: parts * PART_BYTES };
     },

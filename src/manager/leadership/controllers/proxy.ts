@@ -1,7 +1,7 @@
 import { hasRule } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Stores that the cluster has had a proxy, so that its silence is noticed even after a restart. */
+/** Records that a proxy has polled, so that the proxy's silence is noticed even after a restart. */
 export const proxyController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile(state) {

@@ -11,16 +11,19 @@ export function rateLimitController(context: ControllerContext): Controller {
   let timer: Timer | null = null;
   let armedAt = 0;
   let handledAt = 0;
+
   return {
     trigger: 'iteration',
     reconcile({ queues }, now) {
       const opensAt = nextLimitOpensAt(queues);
       const waitMs = opensAt - now.cluster;
       if (opensAt === handledAt || waitMs > 2 * config.timing.tickMs) return [];
+
       if (waitMs <= 0) {
         handledAt = opensAt;
         return [{ commands: [{ type: 'tick' }] }];
       }
+
       if (opensAt === armedAt) return [];
       armedAt = opensAt;
       timer?.cancel();

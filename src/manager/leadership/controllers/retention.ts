@@ -37,31 +37,37 @@ const countFinished = ({ counts, finished }: ClusterState): number =>
 
 /** Purges finished tasks beyond the limits on age, count and heap size, in passes over all packs. */
 export function taskRetentionController({ host, startedAt }: ControllerContext): Controller {
-  // What any manager would keep is kept, so a change of leader deletes nothing early.
+  // Use the largest limit of any manager, so that a change of leader deletes nothing early.
   const getLimit = (name: ClusterFlag & keyof Limits): number =>
     Math.max(host.config.limits[name], getLargest(host.flags(), name));
   const lookup: RecordLookup = (key) => host.storage.getState(key);
+
   let nextAt: MonotonicTime = 0;
   let from = 1;
   let purgedInPass = 0;
   let isFull = false;
   let excess: Map<string, OutcomeCounts> | null = null;
+
   return {
     idleMs: () => (from === 1 ? Number.POSITIVE_INFINITY : 0),
     *reconcile(state, now) {
       isFull = (isFull || from === 1) && isIndexFull(state);
       if (now.monotonic < nextAt && !isFull) return;
-      // A manager that has just started may have a longer retention than its stored one.
+      // A restarted manager may have a longer retention than its stored flags say, so a new leader
+      // waits briefly for all managers to report.
       const isAnyUnknown = host.flags().some(({ isRunning }) => !isRunning);
       if (isAnyUnknown && from === 1 && now.monotonic - startedAt < REPORT_TTL_MS) return;
+
       const maxFinishedTasks = getLimit('maxFinishedTasks');
       const taskRetentionMs = getLimit('taskRetentionMs');
       const retryWindowMs = getLimit('retryWindowMs');
+
       // The excess is computed only at the start of a pass, while the oldest tasks still lie ahead.
       const { byQueue, internal } = state.finished;
       if (countFinished(state) <= maxFinishedTasks) excess = null;
       else if (from === 1)
         excess = computeExcess(new Map([...byQueue, ...internal]), maxFinishedTasks);
+
       const hasAge = (time: ClusterTime, ageMs: number): boolean =>
         isOlderThan(state.clockSegments, time, ageMs, now.cluster);
       const isDue = (slot: SlotGroup): boolean => {
@@ -79,17 +85,20 @@ export function taskRetentionController({ host, startedAt }: ControllerContext):
           ) && hasAge(heldUntil, retryWindowMs)
         );
       };
+
       const { upTo, seqs, slots, next } = selectPurge(state, lookup, from, isDue, (slot) => {
         const counts = excess?.get(toSchedulingQueue(slot.kind, slot.queue));
         if (counts !== undefined && holdsTask(slot.state)) counts[slot.state]--;
         return true;
       });
+
       purgedInPass += slots;
       from = next ?? 1;
       if (next === null) {
         if (purgedInPass < MAX_PURGED_TASKS) nextAt = now.monotonic + IDLE_INTERVAL_MS;
         purgedInPass = 0;
       }
+
       if (slots > 0)
         yield { commands: [{ type: 'purge', upTo, seqs, retryWindowMs }], requeue: next !== null };
     },
@@ -113,6 +122,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
       // Not while many nodes are silent: operators need the list then, and the cause is probably
       // the network near this manager.
       if (liveness.inOutageGrace || now.monotonic < nextAt) return;
+
       const due: NodeEntry[] = [];
       const left: NodeEntry[] = [];
       cursor ??= nodes.values();
@@ -132,11 +142,13 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           due.push(node);
         else if (isLeftByInstance(state, node, lookup)) left.push(node);
       }
+
       const report = (message: string, { length, 0: first }: NodeEntry[]): void => {
         if (length > 0) host.logger.log('info', message, { nodes: length, first: first?.id });
       };
       report('removing nodes that have been lost for too long', due);
       report('removing the nodes of instances that have ended', left);
+
       if (due.length + left.length === 0) return;
       yield {
         commands: [...due, ...left].map(({ id, session }) => ({
@@ -149,7 +161,10 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
   };
 }
 
-/** A replica that is still on a lost node has not been replaced, and must be kept if it returns. */
+/**
+ * Whether a replica is still assigned to this lost node. Such a replica has not been replaced, so
+ * it must be kept in case the node returns.
+ */
 const hasReplica = (services: ClusterState['services'], { assigned }: NodeEntry): boolean =>
   [...assigned.values()].some(
     ({ options }) => services.byId.get(options.serviceId ?? '')?.replicas !== null,

@@ -73,7 +73,10 @@ export class ControllerRunner {
         this.#run(slot, this.#context.host.clock.nowMs());
   }
 
-  /** For callbacks: the replica's loop, which stops the manager on a throw, is not their caller. */
+  /**
+   * Stops the manager if `work` throws. The replica's loop does that for the code that it calls,
+   * but callbacks run outside of that loop.
+   */
   failOnThrow(work: () => void): void {
     try {
       work();
@@ -103,6 +106,7 @@ export class ControllerRunner {
           this.iterate();
           if (outcomes !== null && decision.requeue === true) this.#run(slot, host.clock.nowMs());
         });
+
       slot.inFlight += 1;
       host.proposeInternal(commands, bytes).then(settle, () => settle(null));
       if (slot.inFlight >= maxInFlight) return;

@@ -24,7 +24,7 @@ import type { Controller, ControllerContext } from './controller.js';
 const MAX_TASKS = 2000;
 /** Cron evaluations per call; each takes 0.1 ms or more. Equal patterns count once. */
 const MAX_SEARCHES = 100;
-/** When a schedule is tried again whose trigger this manager cannot evaluate. */
+/** If this manager cannot evaluate a schedule's trigger, it tries again after this time. */
 const RETRY_MS = 60_000;
 
 /** The commands of one proposal, and their schedules. If it is `full`, more may be due. */
@@ -32,7 +32,7 @@ export interface ScheduleBatch {
   readonly commands: Command[];
   readonly schedules: Schedule[];
   full: boolean;
-  /** What its tasks take on disk. */
+  /** The disk space that the batch's tasks will take. */
   storedBytes: number;
 }
 
@@ -57,6 +57,7 @@ export function scheduleController(context: ControllerContext): Controller {
           capacityBytes - unexpandedBytes(state) - inFlightBytes,
         );
         if (batch.commands.length === 0) return;
+
         inFlightBytes += batch.storedBytes;
         yield {
           commands: batch.commands,
@@ -122,10 +123,12 @@ export class DueSchedules {
             maxRuns,
           );
       if (command === null) continue;
+
       commands.push(command);
       batch.schedules.push(schedule);
       this.#inFlight.add(schedule);
       batch.storedBytes += runBytes * (command.type === 'runSchedule' ? command.runs.length : 1);
+
       if (command.type === 'runSchedule') {
         const { runs, missedRuns } = command;
         tasks += runs.length * countTasks(schedule.task) + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
@@ -155,9 +158,11 @@ export class DueSchedules {
     if (waitingRun !== undefined)
       return { type: 'catchUpSchedule', id, run: toRun(id, waitingRun) };
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
+
     const nowMs = this.#clock.nowMs();
     if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
     this.#stuck.delete(id);
+
     try {
       const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, at);
       return {
@@ -171,8 +176,8 @@ export class DueSchedules {
       };
     } catch (error) {
       if (!(error instanceof TriggerError)) throw error;
-      // Its due time stays in the state. Another leader, or this manager with newer time zone data,
-      // can continue.
+      // The schedule's due time stays in the state, so another leader can continue from there. So
+      // can this manager, once it has newer time zone data.
       this.#stuck.set(id, nowMs + RETRY_MS);
       this.#logger.log(
         'warn',

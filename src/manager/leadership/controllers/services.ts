@@ -36,12 +36,16 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
   let plannedRevision = -1;
   let plannedChangeCount = -1;
   let hasNodeChanged = false;
-  /** Has the services whose last plan still holds, with 0 for those that do not rest. */
+  /**
+   * When each service's rest ends, or 0 if the service is not resting. Contains only the services
+   * whose last plan is still valid.
+   */
   const restsUntil = new Map<string, ClusterTime>();
   /** The earliest end of a rest among the services that the cursor has passed. */
   let earliestEnd = 0;
   /** Until then, all services rest. */
   let allRestUntil = 0;
+
   return {
     intervalMs: INTERVAL_MS,
     idleMs({ services, revision }, now) {
@@ -57,10 +61,12 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
         wasPaused = false;
         return;
       }
+
       const isPaused = state.paused.has(ALL_SERVICES);
-      // Passes are rare at rest, so the end of a pause is noted too.
+      // Passes are rare while services rest, so the first pass after a pause also sets `pausedAt`.
       if (isPaused || wasPaused) pausedAt = now.cluster;
       wasPaused = isPaused;
+
       if (state.revision !== plannedRevision) {
         if (hasNodeChanged || services.changeCount !== plannedChangeCount) restsUntil.clear();
         for (const [id, end] of restsUntil)
@@ -72,6 +78,7 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
         earliestEnd = allRestUntil = 0;
       }
       if (now.cluster < allRestUntil) return;
+
       const context: ServiceContext = {
         state,
         nowMs: now.cluster,
@@ -81,6 +88,7 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
         hasLowDisk: (nodeId) => isLow(usage.get(nodeId)?.disks.volumes),
         loads: new Map(),
       };
+
       const commands: Command[] = [];
       let changes = 0;
       if (cursor === null) earliestEnd = Number.POSITIVE_INFINITY;
@@ -92,12 +100,14 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
           allRestUntil = earliestEnd;
           break;
         }
+
         const { id, revision, replicas } = service;
         const restEnd = restsUntil.get(id);
         if (restEnd !== undefined && now.cluster < restEnd) {
           earliestEnd = Math.min(earliestEnd, restEnd);
           continue;
         }
+
         const change = planService(context, service);
         // PERF: during a deploy, the next change of the state would end the rest at once. So a
         // service is asked whether it can rest only after its plan has held for one pass.
@@ -105,13 +115,16 @@ export function serviceController({ watches, usage, handoffCache }: ControllerCo
         const nextEnd = rests ? now.cluster + REST_MS : 0;
         restsUntil.set(id, nextEnd);
         earliestEnd = Math.min(earliestEnd, nextEnd);
+
         const visitsNodes = replicas === null || isRollingOut(service) || change !== null;
         visits += 10 + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
         if (change === null) continue;
+
         commands.push({ type: 'reconcileService', id, revision, change });
         changes += 1 + change.start.length + change.stop.length + change.forget.length;
         visits += change.start.length * (10 + nodes.size / 10);
       }
+
       if (commands.length > 0) yield { commands, bytes: changes * BYTES_PER_CHANGE };
     },
   };
@@ -126,6 +139,7 @@ function isSteady(state: ClusterState, id: string): boolean {
   const instances = state.services.instancesOf(id);
   if (service === undefined || service.isRemoving || isRollingOut(service)) return false;
   if (instances.size !== (service.replicas ?? instances.size)) return false;
+
   for (const instance of instances.values()) {
     const { state: health, nodeId } = observe(state, instance);
     if (health !== 'healthy' || nodeId === null || isLeaving(state.nodes.get(nodeId))) return false;

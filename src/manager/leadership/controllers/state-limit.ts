@@ -2,7 +2,11 @@ import { stateBytes } from '../../../cluster/state/usage.js';
 import { DEFAULT_SETTINGS, getStateLimit } from '../../../model/settings.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 
-/** `heapCapacityBytes` for this setting. Never rises while a heap, possibly small, is unknown. */
+/**
+ * Computes the setting `heapCapacityBytes`: the capacity of the smallest heap among the managers,
+ * or null if all heaps are large enough. The value never rises while a manager's heap is unknown,
+ * because that heap may be small.
+ */
 export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): number | null {
   const stored = host.state.settings.heapCapacityBytes ?? Number.POSITIVE_INFINITY;
   const smallest = Math.min(...host.heaps().map(({ capacityBytes }) => capacityBytes ?? stored));

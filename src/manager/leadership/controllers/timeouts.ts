@@ -19,7 +19,7 @@ const MARGIN_MS = 5000;
 const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
 
-/** Marks attempts as stuck that run on after their timeout, or after a request to stop. */
+/** Marks an attempt as stuck if it keeps running after its timeout, or after a request to stop. */
 export function timeoutController({ host }: ControllerContext): Controller {
   const timeouts = new AttemptTimeouts();
   const startedAt = host.clock.nowMs();
@@ -32,8 +32,10 @@ export function timeoutController({ host }: ControllerContext): Controller {
     if (isStopping || task.status.state === 'running')
       timeouts.add(id, task.status.epoch, isStopping ? 1 : timeout, stopMs, nowMs, host.state);
   };
+
   for (const node of host.state.nodes.values())
     for (const task of node.assigned.values()) track(task, startedAt);
+
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
@@ -72,6 +74,7 @@ function getWaitForDependents(
   { options, status }: Task,
 ): number {
   if (options.kind !== 'instance' || status.nodeId === null) return 0;
+
   const onNode: StopOrderEntry[] = [];
   for (const { options: other } of nodes.get(status.nodeId)?.assigned.values() ?? []) {
     const service = other.kind === 'instance' ? services.byId.get(other.serviceId ?? '') : null;
@@ -84,14 +87,14 @@ function getWaitForDependents(
 const soonerFirst = (a: TimeoutEntry, b: TimeoutEntry): boolean => a.at < b.at;
 
 /**
- * The deadlines of running attempts on this leader's monotonic clock, counted from when it first
- * saw them running. Finished attempts are removed when they may outnumber the running ones, which
- * bounds the memory.
+ * The deadlines of running attempts, on this leader's monotonic clock. Each deadline counts from
+ * when this leader first saw the attempt running. To bound the memory, finished attempts are swept
+ * out once they may outnumber the running attempts.
  */
 export class AttemptTimeouts {
   #heap = new Heap(soonerFirst);
   #sweepThreshold = MIN_SWEEP_SIZE;
-  /** The tasks whose worker may have begun the timeout anew since their deadline was set. */
+  /** The tasks whose worker may have restarted the timeout since their deadline was set. */
   readonly #renewed = new WeakSet<Task>();
 
   get size(): number {
@@ -115,7 +118,7 @@ export class AttemptTimeouts {
     this.#heap.push({ at: nowMs + timeoutMs + stopTimeoutMs + MARGIN_MS, taskId, epoch });
   }
 
-  /** The new entry may end the backoff of a step, whose retry has the whole timeout. */
+  /** A new history entry may end a step's backoff, and the retry gets the whole timeout again. */
   onAppended(task: Task | undefined): void {
     if (task?.options.timeout) this.#renewed.add(task);
   }
@@ -135,6 +138,7 @@ export class AttemptTimeouts {
     ) {
       this.#heap.remove();
       if (!isRunning(due, state)) continue;
+
       const { taskId, epoch } = due;
       const task = state.tasks.get(taskId) as Task;
       const { timeout, stopTimeout } = task.options;
@@ -153,7 +157,7 @@ export class AttemptTimeouts {
   }
 }
 
-/** Whether a step may be waiting for its next try in its slot, so that the timeout rests. */
+/** Whether a step may be waiting in its slot for a retry. The timeout does not run meanwhile. */
 const mayRest = ({ id }: Task, { histories, nowMs }: ClusterState): boolean =>
   histories
     .listWaits(id)

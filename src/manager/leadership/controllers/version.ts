@@ -24,6 +24,7 @@ export const versionController = ({ host }: ControllerContext): Controller => ({
           host.config.timing.upgradeAfterMs,
         );
     if (command === null) return;
+
     host.logger.log('info', 'the version of the cluster changes', { ...command });
     yield { commands: [command] };
   },

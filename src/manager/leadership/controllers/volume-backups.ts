@@ -35,6 +35,7 @@ export function volumeBackupController(): Controller {
 function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command> {
   // A cluster that was just restored may not know yet which data is the newest.
   if (state.paused.has(ALL_SERVICES)) return;
+
   const records = listBackedUp(state).sort((a, b) => a.sinceAt - b.sinceAt);
   const { byName } = state.volumes;
   // A task that waits for a missing volume has no node, and must not hold up the other volumes.
@@ -96,6 +97,7 @@ function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Ite
       MAX_RESTORE_WAIT_MS
     )
       continue;
+
     yield {
       type: 'cancel',
       taskId,

@@ -1,6 +1,9 @@
 import type { Controller } from './controller.js';
 
-/** Proposes one batch after another while arrays expand or cascades run, as each does only a part. */
+/**
+ * Proposes one `tick` after another while arrays are expanding or cascades are running, because
+ * each batch does only a part of that work.
+ */
 export const workflowController = (): Controller => ({
   trigger: 'iteration',
   *reconcile({ graph, nowMs }) {

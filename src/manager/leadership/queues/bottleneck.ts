@@ -11,7 +11,10 @@ import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js'
 /** A rate limit that reopened within this time still counts as the bottleneck. */
 const RATE_OPEN_MS = 1000;
 
-/** What holds back most of a queue's backlog, or its pause or halts; null if nothing does. */
+/**
+ * Returns the queue's pause or halts, or else whatever holds back most of the queue's backlog.
+ * Returns null if nothing holds the queue back.
+ */
 export function findBottleneck(
   state: ClusterState,
   { name, settings, backlog, pendingReasons, halted }: QueueView,
@@ -22,6 +25,7 @@ export function findBottleneck(
     return { code: 'clusterPaused', detail: 'the whole cluster is paused' };
   if (state.paused.has(name))
     return { code: 'paused', detail: pausedBy === null ? 'paused' : `paused by ${pausedBy}` };
+
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return null;
   const blockingLimit = findQueueBlocker(state, queue, nowMs)?.limit;
@@ -31,6 +35,7 @@ export function findBottleneck(
   }
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
+
   const { concurrency, rateLimit, ordered, perGroup } = settings;
   const spentUntil = quotaSpentUntil(queue.bucket, rateLimit, nowMs);
   if (spentUntil !== null)
@@ -41,20 +46,24 @@ export function findBottleneck(
     };
   if (blockingLimit === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
+
   const { limit, nodeSlowed, noSuchNode } = pendingReasons;
   const capacity = pendingReasons.capacity + nodeSlowed;
   if (noSuchNode > Math.max(limit, capacity))
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
+
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
   const isThrottled = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS && capacity >= limit;
   if (blockingLimit === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+
   if (capacity > limit && nodeSlowed >= pendingReasons.capacity)
     return {
       code: 'nodeSlowed',
       detail: 'a node has room, but is slowed because tasks have failed there',
     };
   if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
+
   if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
   const limits = formatLimits(perGroup);
   const detail = limits && `limit for each group: ${limits}`;

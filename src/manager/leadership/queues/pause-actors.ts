@@ -15,15 +15,20 @@ export class PauseActors {
   #second = 0;
   #packs = 0;
 
-  /** The name of a token. Null without a pause or tokens, or if the event is gone or not read yet. */
+  /**
+   * Returns the name of the token that paused the queue. Returns null if the queue is not paused,
+   * if the cluster uses no tokens, or if the pause's event was deleted or has not been read yet.
+   */
   find(state: ClusterState, lookup: RecordLookup, queue: string, nowMs: ClusterTime) {
     const at = state.paused.get(queue);
     if (at === undefined) return null;
+
     if (this.#known.get(queue)?.at !== at && this.#mayRead(nowMs)) {
       for (const name of this.#known.keys()) if (!state.paused.has(name)) this.#known.delete(name);
       this.#known.set(queue, { at, actor: null });
       this.#readAround(state, lookup, at);
     }
+
     const known = this.#known.get(queue);
     return known?.at === at && known.actor !== ANONYMOUS_ACTOR ? known.actor : null;
   }
@@ -35,7 +40,7 @@ export class PauseActors {
     return this.#packs < MAX_PACKS_PER_SECOND;
   }
 
-  /** Notes all current pauses in the packs that can have events of this time. */
+  /** Reads the packs that may have events from `time`, and remembers all current pauses in them. */
   #readAround({ recorder, paused }: ClusterState, lookup: RecordLookup, time: ClusterTime): void {
     const log = recorder.users;
     const first = findEventPack(log, positionSince(log, time, lookup).revision, lookup);

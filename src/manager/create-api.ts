@@ -38,7 +38,7 @@ export interface Api {
   readonly consoleKey: ReturnType<typeof newConsoleKey>;
   /** Each HTTP server adds its counts here, for the metrics. */
   readonly servers: HttpStats[];
-  /** The page of /metrics, which the first call loads. */
+  /** The page of /metrics. Its code is loaded on the first call. */
   metrics(): Promise<MetricsPage>;
 }
 
@@ -51,9 +51,11 @@ export function createApi(
   const { config, keyring, lifecycle, logger, clock, random, version } = context;
   const { replica } = parts;
   const { retire } = lifecycle;
+
   const call = connectToManagers(context, parts, hints);
   const consoleKey = newConsoleKey(random, config.clusterId);
   const authorizer = startAuthorizer(context, replica, consoleKey.token);
+
   const backups =
     config.backups === undefined
       ? null
@@ -61,6 +63,7 @@ export function createApi(
   lifecycle.onStop(() => backups?.stop());
   const storeBackups = new StoreBackups({ replica, clock, version, logger, random });
   lifecycle.onStop(() => storeBackups.stop());
+
   const workerRequests = new WorkerRequests(clock);
   const alertSources = {
     replica,
@@ -77,6 +80,7 @@ export function createApi(
     logger,
   });
   lifecycle.onStop(() => notifier.stop());
+
   const handlers = createHandlers({
     ...alertSources,
     notifier,
@@ -94,6 +98,7 @@ export function createApi(
       handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, asManager(config));
     lifecycle.onStop(syncCas(keyring, { replica, record, clock, logger }));
   }
+
   const gateway = new WorkerGateway({
     handlers,
     ...createGatewaySource(replica, call, { retire, ring: keyring }),
@@ -102,6 +107,7 @@ export function createApi(
     clock,
     logger,
   });
+
   const bodies = new BodyBudget(config.limits.maxBodyBytes);
   const { work } = replica;
   const replies = new Replies(logger, clock, work, config.limits.maxBodyBytes);
@@ -142,11 +148,12 @@ function connectToManagers(
   const call = createHttpTransport({
     clock,
     decodePayloads: () => {},
-    // Each waiting client has a poll, which must not queue behind those of the others.
+    // Each waiting client has a long poll, which must not queue behind the polls of other clients.
     maxPollConnections: config.limits.maxConnections,
     ...(keyring === null ? {} : { trust: keyring.trust }),
   });
   lifecycle.onStop(() => call.close());
+
   const addresses = hints.filter((address) => address !== config.at.api);
   lifecycle.onStop(
     startDiscovery({
@@ -158,6 +165,7 @@ function connectToManagers(
       clock,
     }),
   );
+
   // An open connection keeps its old certificate, which will expire or lose its CA.
   keyring?.onChange(() => call.reconnect());
   return call;
@@ -172,6 +180,7 @@ function startAuthorizer(
   const initialAccess = commitInitialAccess(replica, config.directory, keyring?.cas[0], clock);
   lifecycle.onStop(() => initialAccess.close());
   if (config.tokens !== true) return null;
+
   const authorizer = new Authorizer({
     replica,
     clock,
@@ -183,7 +192,10 @@ function startAuthorizer(
   return authorizer;
 }
 
-/** Logs a damaged last write, and returns the handlers' option for its alert. Null without damage. */
+/**
+ * If the last write to the disk was damaged, logs that and returns the source of the corresponding
+ * alert. Otherwise returns null.
+ */
 function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Replica) {
   const lastWriteAlert = () =>
     readLastWriteAlert(config, replica.status().configuration.voters.length === 1, clock.wallMs());
@@ -209,6 +221,7 @@ function loadMetricsOnDemand(
   return async () => {
     const { createMetrics } = await import('./metrics/create-metrics.js');
     if (page !== null) return page;
+
     page = createMetrics({
       responses: replies.counts,
       replica,
@@ -228,7 +241,7 @@ function loadMetricsOnDemand(
   };
 }
 
-/** The servers share their counts of responses already. */
+/** Adds up the statistics of two servers, except for the response counts, which are shared. */
 const addStats = (a: HttpStats, b: HttpStats): HttpStats => ({
   ...a,
   watchers: a.watchers + b.watchers,

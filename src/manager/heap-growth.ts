@@ -52,7 +52,7 @@ interface Flag {
   readonly name: string;
   readonly initial: number;
   readonly limited: number;
-  /** Flags with which the user has taken this decision. */
+  /** If the user has set a flag that matches this pattern, we leave this V8 flag alone. */
   readonly overriddenBy: RegExp;
   isDue(heap: HeapSizes): boolean;
 }
@@ -97,8 +97,8 @@ export function createFlagChooser(
 }
 
 /**
- * Call it in the manager's thread, and never in an application's process: the flags apply to all
- * threads, for the life of the process.
+ * Call this in the manager's thread, and never in an application's process, because V8's flags
+ * apply to all threads for the life of the process.
  */
 export function limitHeapGrowth(): void {
   const choose = createFlagChooser(getProcessFlags(), Number.parseInt(process.versions.node, 10));
@@ -108,6 +108,7 @@ export function limitHeapGrowth(): void {
     peakOldBytes: 0,
     oldLimitBytes: getOldSpaceBytes(),
   };
+
   new PerformanceObserver((collections) => {
     let oldBytes = 0;
     for (const space of v8.getHeapSpaceStatistics())
@@ -116,6 +117,7 @@ export function limitHeapGrowth(): void {
       else if (!space.space_name.startsWith('new_')) oldBytes += space.space_used_size;
     heap.peakOldBytes = Math.max(heap.peakOldBytes, oldBytes);
     if (collections.getEntries().some(isFullCollection)) heap.liveBytes = oldBytes;
+
     for (const flag of choose(heap)) v8.setFlagsFromString(flag);
   }).observe({ entryTypes: ['gc'] });
 }

@@ -1,4 +1,7 @@
-/** Keeps the heap of a manager without peers near what it uses (docs/decisions/state.md#memory). */
+/**
+ * Keeps the heap of a manager that has no peers close to the size of its live objects
+ * (docs/decisions/state.md#memory).
+ */
 import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8';
 import vm from 'node:vm';
 import { atNextPeriod, type Clock, systemClock } from '../shared/clock.js';
@@ -10,7 +13,7 @@ const PERIOD_MS = 5000;
 /** A manager is at rest if it has applied no more commands than this in a period. */
 const MAX_COMMANDS_AT_REST = 50;
 const MIN_GROWTH_BYTES = 16 << 20;
-/** The cost of a collection grows with the live objects, so a large state gets none under load. */
+/** A collection's cost grows with the live objects, so a larger state is not trimmed under load. */
 const MAX_LIVE_BYTES = 48 << 20;
 /** The same limit at rest, where a heap is shrunk only once after a load. */
 const MAX_LIVE_BYTES_AT_REST = 160 << 20;
@@ -80,11 +83,13 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
     period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
     return period.applied - before <= MAX_COMMANDS_AT_REST;
   };
+
   const trim = async (): Promise<void> => {
     isTrimming = true;
     const [oldBytes, sizeBytes] = [heap.oldBytes(), heap.sizeBytes()];
     leastOldBytes = Math.min(leastOldBytes, oldBytes);
     leastSizeBytes = Math.min(leastSizeBytes, sizeBytes);
+
     const liveBytes = user.liveBytes();
     if (hasRested() && sizeBytes > leastSizeBytes + Math.max(MIN_GROWTH_BYTES, liveBytes / 3)) {
       await heap.shrink();
@@ -95,12 +100,14 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
     }
     isTrimming = false;
   };
+
   const check = (): void => {
     timer = atNextPeriod(clock, CHECK_MS, check);
     if (isTrimming || user.hasPeers() || user.liveBytes() > MAX_LIVE_BYTES_AT_REST) return;
     // Node.js may lack either API, or forbid it. The heap is then left to V8.
     trim().catch(() => timer.cancel());
   };
+
   let timer = atNextPeriod(clock, CHECK_MS, check);
   return () => timer.cancel();
 }

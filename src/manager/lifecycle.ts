@@ -62,7 +62,10 @@ export class Lifecycle {
     return this.#stopped;
   };
 
-  /** Stops, which ends calls that would hang. The manager's owner decides whether to exit. */
+  /**
+   * Stops the manager because of an error, so that open calls end instead of hanging. Whoever
+   * started the manager decides whether the process exits.
+   */
   readonly fail = (error: Error): void => {
     if (this.#fatal !== null) return;
     this.#fatal = error;
@@ -78,7 +81,10 @@ export class Lifecycle {
     this.fail(new RetiredError(code, text));
   };
 
-  /** Ends the start. Throws if the manager failed meanwhile, and closes the parts opened since. */
+  /**
+   * Called at the end of the start. If the manager has failed while starting, this closes the parts
+   * that were opened after the failure, and throws the error.
+   */
   requireAlive(): void {
     if (this.#fatal === null) return;
     this.#stopped = this.#closeAll();

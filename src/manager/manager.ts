@@ -36,7 +36,7 @@ export interface RunningManager {
   readonly local: LocalServer;
   /** Connects a worker whose connections run in this thread. */
   dial(authorization: string | undefined, events: SocketEvents): Socket;
-  /** The page of /metrics, which the first call loads. */
+  /** The page of /metrics. Its code is loaded on the first call. */
   metrics(): Promise<MetricsPage>;
   /** Hands leadership over, ends calls, persists the state and closes everything. Idempotent. */
   stop(): Promise<void>;
@@ -71,26 +71,32 @@ export async function startManager(
     ring: keyring = null,
     first,
   } = options;
+
   const { listen } = config;
   const version = packageVersion();
   const lifecycle = new Lifecycle(logger);
   const context = { config, keyring, lifecycle, logger, clock, random, version };
   lifecycle.onStop(() => keyring?.close());
+
   try {
-    // Loading takes too long for a manager that already takes part in elections.
+    // Load these modules now. Once the manager takes part in elections, it must not block that
+    // long.
     if (getSocketPath(config.at.api) === null)
       await Promise.all([importHttp(), import('./metrics/create-metrics.js')]);
+
     const parts = await startReplica(context, first);
     const { replica } = parts;
     lifecycle.onStop(startHeapTrim(parts, clock));
     const api = createApi(context, parts, options.hints ?? []);
     const apiAddress = await serveApi(context, replica, api);
+
     // Added last so that it runs first: clients find the new leader while this manager still
     // responds.
     lifecycle.onStop(async () => {
       await replica.handOver();
     });
     lifecycle.requireAlive();
+
     logger.log('info', 'the manager serves', {
       api: apiAddress,
       peer: config.isAlone === true ? null : `${listen.peer.host}:${listen.peer.port}`,
@@ -99,6 +105,7 @@ export async function startManager(
       version,
       server: config.serverId,
     });
+
     return {
       apiAddress,
       replica,

@@ -17,7 +17,7 @@ export interface OpenOptions {
   /** Creates a logger for the manager with this name. */
   readonly logger: (name: string) => Logger;
   readonly clock?: Clock;
-  /** When it settles, waiting for cluster membership ends. */
+  /** When this promise settles, the manager stops waiting for cluster membership. */
   readonly stop: Promise<unknown>;
   /** Returns the join token. Called only if it is needed. */
   readonly token?: () => string | undefined;
@@ -37,12 +37,14 @@ export async function openManager(
   const { settings: configured, expected } = parseManagerOptions(flags);
   requireOwner(configured.directory);
   await releaseReserveForStartup(configured.directory);
+
   const { settings, hints } = await isolateFromOrigin(
     configured,
     expected.map(({ api }) => api),
     logger(configured.name),
   );
   await requireOwnAddress(settings);
+
   const entered = await enterCluster(settings, {
     expected,
     version: packageVersion(),
@@ -53,6 +55,7 @@ export async function openManager(
   });
   if (entered === null) return null;
   const { config, newIdentity: first } = entered;
+
   // Certificate renewals must reach the leader, which may have joined after this manager. So the
   // addresses come from the current address book.
   let unsavedBook = first?.known.text;
@@ -73,6 +76,7 @@ export async function openManager(
     logger: logger(config.name),
     stop,
   });
+
   const manager = await startManager(config, {
     logger: logger(config.name),
     clock,
@@ -80,6 +84,7 @@ export async function openManager(
     ring: keyring,
     ...(first === null ? {} : { first }),
   });
+
   unsavedBook = undefined;
   removeIntent(config.directory);
   return manager;

@@ -131,6 +131,7 @@ export function parseManagerOptions(options: ManagerOptions): {
       `${nameFlag('--name')} ${quote(options.name)}: expected a letter or digit, then letters, digits and . _ : -, at most 128 characters`,
     );
   const own = expected.find((each) => each.name === name);
+
   if (options.dataDir === undefined || options.dataDir.trim() === '')
     throw new ConfigError(
       '--data-dir is missing: give the data directory of this manager, which no other manager uses',
@@ -147,20 +148,23 @@ export function parseManagerOptions(options: ManagerOptions): {
     throw new ConfigError(
       `${nameFlag('--listen-peer')} ${formatEndpoint(peer)}: the API listens on this port: give another one`,
     );
+
   const tls =
     options.tls === true ||
     (options.insecure !== true && !(isLoopback(api.host) && isLoopback(peer.host)));
-  // With TLS a manager only joins through the list, so a later one needs no place in it.
+  // With TLS, the list only says where to join, so a manager that joins later need not be listed.
   const mayJoin = options.advertise !== undefined && tls;
   if (expected.length > 0 && own === undefined && !mayJoin)
     throw new ConfigError(
       `${nameFlag('--name')} ${name} is not in --initial-cluster (${expected.map((each) => each.name).join(', ')}): give every manager the whole list, itself included. With TLS, a manager that joins later can give --advertise instead`,
     );
+
   const listenProxy = parseListen(nameFlag('--listen-proxy'), options.listenProxy);
   if (listenProxy !== null && !tls && options.tokens !== true)
     throw new ConfigError(
       `${nameFlag('--listen-proxy')}: this port needs tokens, and this manager has them off. Add --tls or --tokens`,
     );
+
   const scheme = tls ? 'https' : 'http';
   const { advertise, advertisePeer } = options;
   const advertisedApi = parseAdvertised(nameFlag('--advertise'), advertise, initialEndpoint ?? api);
@@ -176,6 +180,7 @@ export function parseManagerOptions(options: ManagerOptions): {
       parseAdvertised(nameFlag('--advertise-peer'), advertisePeer, { ...peer, host: peerHost }),
     ),
   };
+
   const timing = parseNumbers(options, DEFAULT_TIMING, TIMING_BOUNDS);
   const limits = parseNumbers(options, DEFAULT_LIMITS, LIMIT_BOUNDS);
   if (timing.electionTicks < 3 * timing.heartbeatTicks) {
@@ -263,12 +268,14 @@ function parseInitialCluster(
       );
     return { name, api: `http://${formatEndpoint(endpoint)}` };
   });
+
   for (const [index, { name, api }] of expected.entries()) {
     if (expected.findIndex((each) => each.name === name) !== index)
       throw new ConfigError(`${flag} names ${name} twice`);
     if (expected.findIndex((each) => each.api === api) !== index)
       throw new ConfigError(`${flag} gives ${api} twice: each manager needs its own address`);
   }
+
   if (![0, 1, 3, 5].includes(expected.length)) {
     const reason =
       expected.length % 2 === 0
@@ -335,6 +342,7 @@ function parseApiCertificate(
     throw new ConfigError(
       `${nameOf(options, '--tls-cert')}: this manager does not use TLS. Add --tls, or leave out --insecure`,
     );
+
   const apiCertificate = { cert: resolve(tlsCert), key: resolve(tlsKey) };
   try {
     readPem(apiCertificate);
@@ -351,16 +359,19 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
   if (backupEvery === undefined && backupTo === undefined && backupKeep === undefined) return {};
   if (backupEvery === undefined || backupTo === undefined)
     throw new ConfigError('--backup-every and --backup-to belong together: give both');
+
   const everyMs = parseDurationMs(backupEvery);
   if (!(everyMs >= MIN_BACKUP_INTERVAL_MS))
     throw new ConfigError(
       `${nameOf(options, '--backup-every')} ${quote(backupEvery)}: expected a duration of at least a second, such as 1h`,
     );
+
   const directory = resolve(backupTo);
   if (directory === data || directory.startsWith(`${data}/`))
     throw new ConfigError(
       `${nameOf(options, '--backup-to')} ${directory} is inside the data directory, so backups would be lost with it: give a directory on another disk`,
     );
+
   return {
     backups: {
       everyMs,
@@ -403,6 +414,7 @@ function parseNumbers<Of extends object>(
     const isDuration = name.endsWith('Ms');
     const text = options[isDuration ? name.slice(0, -2) : name];
     if (text === undefined) continue;
+
     const [minimum, maximum] = bounds[name];
     const value = isDuration
       ? parseDurationMs(String(text))
@@ -411,6 +423,7 @@ function parseNumbers<Of extends object>(
         : name.includes('Bytes')
           ? parseBytes(String(text))
           : Number.NaN;
+
     if (!(value >= minimum && value <= maximum)) {
       const expected = isDuration
         ? `a duration with a unit, from ${formatDurationFlag(minimum)} to ${formatDurationFlag(maximum)}`
@@ -419,6 +432,7 @@ function parseNumbers<Of extends object>(
         `${nameOf(options, toFlag(name))}: expected ${expected}, got ${quote(text)}`,
       );
     }
+
     (values as { [name: string]: unknown })[name] = value;
   }
   return values;

@@ -31,6 +31,7 @@ export async function serveApi(
   const cannotListen = (error: unknown): never => {
     throw listenError(error, 'the API', config.listen.api, '--listen');
   };
+
   let apiAddress = config.at.api;
   try {
     if (socketPath !== null)
@@ -41,6 +42,7 @@ export async function serveApi(
       await metrics();
       apiAddress = await server.listen().catch(cannotListen);
     }
+
     const { listenProxy } = config;
     if (listenProxy !== undefined) {
       const server = await loadHttp(listenProxy);
@@ -56,6 +58,7 @@ export async function serveApi(
       () => local.close(),
     );
   }
+
   if (api.shared.authorizer !== null) publishConsoleKey(context, api, apiAddress);
   return apiAddress;
 }
@@ -68,16 +71,19 @@ function createHttpLoader(
 ): (proxyPort?: Endpoint) => Promise<HttpServer> {
   const { authorizer, work } = shared;
   const health = createHealth(new Readiness(replica, clock), lifecycle);
+
   return async (proxyPort) => {
     const [{ createHttpServer }, { acceptWorkerConnections }] = await importHttp();
     const isForProxies = proxyPort !== undefined;
-    // A proxy may rewrite Host. Other web pages gain nothing by that, because they have no token.
+    // A proxy may rewrite the Host header, so it is not checked on the port for proxies. A foreign
+    // web page cannot exploit that, because it has no token.
     const access = isForProxies
       ? {
           authorizer: restrictToProxyPort(authorizer as Authorizer),
           hostCheck: { check: () => null },
         }
       : { authorizer, hostCheck: new HostCheck(replica.members, config.allowHosts) };
+
     const http = await createHttpServer({
       ...shared,
       ...access,
@@ -94,6 +100,7 @@ function createHttpLoader(
       version,
       dateMs: () => replica.dateMs(),
     });
+
     acceptWorkerConnections(http.app.server, gateway, {
       ...access,
       work,

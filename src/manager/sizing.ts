@@ -29,7 +29,9 @@ export function fitToMachine(config: ManagerConfig): ManagerConfig {
   };
 }
 
-/** Must be called before the state is loaded, which a heap that is too small may not survive. */
+/**
+ * Call this before loading the state, because loading can crash a manager whose heap is too small.
+ */
 export function warnOfSmallHeap(
   { name, heapCapacityBytes }: ManagerConfig,
   storage: Storage,

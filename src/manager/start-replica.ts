@@ -45,12 +45,14 @@ export async function startReplica(
   first: FirstStart | undefined,
 ): Promise<ReplicaParts> {
   const { config, lifecycle, logger, clock, random } = context;
+
   const book = openPeerStore(context, first);
   const preload = new FinishedPreload();
   const bootstrap = first?.bootstrap ?? restartConfiguration(config.serverId, book.book);
   const opened = await openStorage(context, bootstrap, preload);
   const writeSeconds = createWriteHistogram();
   const storage: Storage = timedStorage(opened, clock, writeSeconds);
+
   // Once the replica runs, it closes the storage and the transport.
   let running = false;
   lifecycle.onStop(async () => {
@@ -96,6 +98,7 @@ export async function startReplica(
   });
   running = true;
   lifecycle.onStop(() => replica.stop());
+
   return { replica, members, transport, disk, writeSeconds };
 }
 
@@ -128,6 +131,7 @@ async function openStorage(
     bootstrap,
     randomIncarnation: () => v4({ random: uuidBytes(random) }),
   });
+
   const { droppedTail } = opened;
   if (droppedTail !== null)
     logger.log(droppedTail.isInDoubt ? 'error' : 'warn', droppedTail.description);

@@ -2,7 +2,7 @@ import type { Storage } from '../../storage/storage.js';
 import { Histogram } from '../metrics/histogram.js';
 import type { Clock } from '../shared/clock.js';
 
-/** The storage with its synced writes timed. */
+/** Wraps the storage to measure how long its synced writes take. */
 export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
   return {
     recovered: storage.recovered,

@@ -1,3 +1,12 @@
+/**
+ * Several processes can share one agent's data directory, each with a node of its own, but a volume
+ * belongs to one node at a time. Suppose that two of these nodes have different handlers, and tasks
+ * for both handlers mount the same volume. The nodes then take turns:
+ *
+ * 1. A node that can run a due task becomes the *keeper* of all volumes that the task mounts.
+ * 2. The node's turn begins when the volume is ready on that node.
+ * 3. The turn ends after `TURN_MS`, or when the node has no more due tasks for the volume.
+ */
 import { mounts } from '../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../cluster/state/entries.js';
 import { isSuitable } from '../cluster/state/fit.js';
@@ -7,7 +16,7 @@ import { NO_VOLUMES, type StoredRun } from '../model/model.js';
 import { createSpec, withOptions } from '../model/spec.js';
 import type { Volume } from '../model/volume.js';
 
-/** How long a node keeps a volume while it and another both have tasks for it. */
+/** How long a node keeps a volume while another node also has tasks for that volume. */
 export const TURN_MS = 5000;
 
 function canRun(node: NodeEntry, { run, options }: SchedulingClass): boolean {
@@ -27,12 +36,12 @@ const isOccupied = ({ used, capacity, assigned }: NodeEntry, names: readonly str
 export class VolumeTurns {
   /** By the name of the volume. A turn begins when the volume has arrived. */
   readonly #turns = new Map<string, { readonly nodeId: NodeId; endsAt: number }>();
-  /** The classes of due tasks. The one whose last turn is the oldest comes first. */
+  /** The scheduling classes with due tasks. The class whose last turn is the oldest comes first. */
   #due = new Set<SchedulingClass>();
 
   /**
-   * Returns the keeper of each of `volumes`: the one of `nodes` that must have it. `own` is among
-   * these, and inherits from all others.
+   * Returns the keeper of each of `volumes`, which is the node among `nodes` that should have the
+   * volume now. `own` is one of `nodes`, and inherits each volume whose node is not in that list.
    */
   choose(
     state: ClusterState,
@@ -43,6 +52,7 @@ export class VolumeTurns {
   ): Map<string, NodeEntry> {
     const findNode = (id: NodeId) => nodes.find((node) => node.id === id);
     const keepers = new Map(volumes.map(({ name, nodeId }) => [name, findNode(nodeId) ?? own]));
+
     const { byName } = state.volumes;
     const namesOf = ({ options }: SchedulingClass): string[] =>
       options.volumes.map(({ name }) => name).filter((name) => byName.has(name));
@@ -52,6 +62,7 @@ export class VolumeTurns {
     );
     const waited = this.#due;
     this.#due = new Set(due);
+
     for (const [name, turn] of this.#turns) {
       const node = findNode(turn.nodeId);
       if (node?.readyVolumes.includes(name)) turn.endsAt = Math.min(turn.endsAt, nowMs + TURN_MS);
@@ -59,6 +70,7 @@ export class VolumeTurns {
       if (isUsed && nowMs < turn.endsAt) keepers.set(name, node);
       else this.#turns.delete(name);
     }
+
     const reserved = new Set<string>();
     for (const each of due) {
       const names = namesOf(each);
@@ -69,12 +81,16 @@ export class VolumeTurns {
         .sort((a, b) => isBusy(a) - isBusy(b) || listLacking(a).length - listLacking(b).length);
       const lacking = node === undefined ? [] : listLacking(node);
       if (node === undefined || lacking.length === 0) continue;
+
       if (lacking.some((name) => this.#turns.has(name) || reserved.has(name))) {
-        // Later tasks must not pass it, unless it waits for a task that may run for long.
+        // Reserve the volumes, so that later classes cannot overtake this class. But not if a
+        // volume has yet to reach its keeper, because a long-running task may be holding that
+        // volume.
         if (names.every((name) => keepers.get(name)?.readyVolumes.includes(name)))
           for (const name of names) reserved.add(name);
         continue;
       }
+
       for (const name of names) {
         keepers.set(name, node);
         this.#turns.set(name, { nodeId: node.id, endsAt: Number.POSITIVE_INFINITY });
@@ -82,6 +98,7 @@ export class VolumeTurns {
       this.#due.delete(each);
       this.#due.add(each);
     }
+
     return keepers;
   }
 }

@@ -39,7 +39,7 @@ import { listTrouble } from './trouble.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
 import { computeWorkflowAlerts } from './workflows.js';
 
-/** Notifications track so many nodes, services or queues with the same alert one by one. */
+/** Notifications track up to this many nodes, services or queues with the same alert separately. */
 const MAX_TRACKED = 1000;
 
 export interface AlertOptions {

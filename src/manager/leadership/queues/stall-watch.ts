@@ -107,7 +107,8 @@ export class StallWatch {
     if (quietMs < MIN_QUIET_MS) return false;
     if (isStuck) return true;
 
-    // A new default reaches only new tasks, but it must also end a false alarm about the old tasks.
+    // A new default timeout applies only to new tasks, but it must also end a false alarm about the
+    // tasks that are already running.
     const { name, settings } = task.schedulingClass.queueEntry;
     if (quietMs < (settings.defaults.timeout ?? 0)) return false;
 

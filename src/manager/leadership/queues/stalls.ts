@@ -75,7 +75,10 @@ export function findStalls(
 const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
   a.status.epoch < b.status.epoch ? a : b;
 
-/** The methods named `list…` return the blockers of a waiting task if all of them are hung, and otherwise nothing. */
+/**
+ * Each method named `list…` returns the blockers of a waiting task if all of those blockers are
+ * hung. Otherwise it returns an empty list.
+ */
 class BlockerSearch {
   readonly #state: ClusterState;
   readonly #nowMs: ClusterTime;
@@ -145,8 +148,9 @@ class BlockerSearch {
   }
 
   /**
-   * Looks for something that the node lacks, such as slots or GPUs, and that only hung jobs use. Returns
-   * null if the node has room, or may get room. If only services use what is lacking, the list is empty.
+   * Looks for a resource, such as slots or GPUs, that the node lacks and that only hung jobs use,
+   * and returns those jobs. Returns null if the node has room, or may get room. If only services
+   * use the lacking resource, the list is empty.
    */
   #findOnNode(node: NodeEntry, waiting: SchedulingClass): TaskEntry[] | null {
     for (const [key, amount] of this.#getAmounts(waiting)) {

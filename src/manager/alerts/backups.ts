@@ -13,10 +13,12 @@ export function computeBackupAlerts({ replica, backups, config }: AlertSources):
       const text = `The automatic backup of manager ${name} fails. Look in the log of that manager for the reason.`;
       return createAlert('backupFailing', name, text);
     });
+
   if (backups?.stats.error != null) {
     const text = `The automatic backup of manager ${config.name} fails: ${backups.stats.error}. Check that the manager can write to the directory given in --backup-to. Under systemd, add that directory to ReadWritePaths.`;
     return [createAlert('backupFailing', config.name, text), ...alerts];
   }
+
   const name = monitor.listFlags().find(({ flags }) => flags?.backupEveryMs)?.name;
   if (backups || active.length > 0 || name === undefined) return alerts;
   const text = `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or start the other managers with the backup flags too.`;
@@ -26,6 +28,7 @@ export function computeBackupAlerts({ replica, backups, config }: AlertSources):
 export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Alert[] {
   const store = replica.state.access.backupStore;
   if (store === undefined || store.isReadOnly) return [];
+
   const error = storeBackups?.error?.message;
   const ageMs = replica.clusterMs() - store.sinceAt;
   if (ageMs > getOverdueMs(store.everyMs)) {
@@ -36,6 +39,7 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
     const text = `No backup has reached ${formatStore(store)} for ${formatDuration(ageMs)}. ${cause}`;
     return [createAlert('backupOverdue', null, text)];
   }
+
   if (error !== undefined)
     return [
       createAlert(
@@ -44,6 +48,7 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
         `The last backup failed, and will be tried again: ${error}.`,
       ),
     ];
+
   const warning = storeBackups?.pruneWarning;
   return warning ? [createAlert('backupsNotDeleted', null, `New ${warning}.`)] : [];
 }

@@ -28,11 +28,13 @@ export function computeManagerDiskAlerts({ host, diskLevel }: Leadership): Alert
       const text = `Manager ${name} cannot catch up, because its disk has no space for a snapshot: delete finished tasks with quorate purge, or give the manager a larger disk.`;
       alerts.push(createAlert('snapshotTooLarge', name, text));
     }
+
     const space = status?.disk ?? null;
     if (space === null || !isLow(space)) continue;
     const text = `The disk of manager ${name} has only ${Math.floor(space.freeBytes / 2 ** 20)} MiB of free space.`;
     alerts.push(createAlert('diskLow', name, text));
   }
+
   if (isAtLeast(diskLevel, 'short')) {
     const text = `${isAtLeast(diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d to delete finished tasks, or give the managers larger disks.`;
     alerts.push(createAlert('disksFull', null, text));
@@ -58,6 +60,7 @@ export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
     getStateLimit(state.settings),
     () => describeLargeQueue(state),
   );
+
   return [
     ...(ofState.length === 0 ? [] : [...ofState, ...ofHeaps]),
     ...warnIfNearlyFull(

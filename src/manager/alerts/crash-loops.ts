@@ -37,6 +37,7 @@ export function computeCrashLoopAlerts(
       const [first, last] = [crashes.at(-CRASHES), crashes.at(-1)];
       if (first === undefined || last === undefined) return [];
       if (last.at - first.at > WINDOW_MS || nowMs - last.at >= CALM_MS) return [];
+
       const text = `Service ${id} keeps crashing: its instances have failed at least ${CRASHES} times within ${WINDOW_MS / 60_000} minutes. The last reason was: ${summarizeError(last.reason)}`;
       return createAlert('serviceCrashLooping', id, text, `services/${id}`);
     })

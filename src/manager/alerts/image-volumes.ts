@@ -8,8 +8,8 @@ const MAX_ALERTS = 5;
 const RECENT_MS = 3_600_000;
 
 /**
- * Names the services that do not keep a VOLUME of their image. It may hold only a cache, so the alert
- * ends an hour after the version was made.
+ * The services whose image declares a VOLUME that no volume keeps. That path may hold only a cache,
+ * so the alert ends an hour after the version was created.
  */
 export function computeImageVolumeAlerts(
   state: ClusterState,

@@ -15,7 +15,7 @@ const FINDINGS: Record<LastWrite['verdict'], string> = {
   garbled: `was unreadable, and was dropped. It may have been acknowledged: ${WAY_BACK}`,
 };
 
-/** The alert about a damaged last write before a crash, or null. It reads a file. */
+/** Returns the alert about a damaged last write before a crash, or null. Reads from the disk. */
 export function readLastWriteAlert(
   { directory, name }: Pick<ManagerConfig, 'directory' | 'name'>,
   isOnlyVoter: boolean,
@@ -23,10 +23,12 @@ export function readLastWriteAlert(
 ): Alert | null {
   const found = readLastWrite(directory);
   if (found === null) return null;
+
   const { verdict, writtenAt, foundAt, path } = found;
   // Other voters restore what was dropped.
   if (verdict !== 'corrected' && !isOnlyVoter) return null;
   if (verdict !== 'garbled' && now - (foundAt as WallTime) > WARNING_MS) return null;
+
   const text = `The last write of manager ${name} before a crash, at ${writtenAt}, ${FINDINGS[verdict]}. To end this alert, delete ${path}.`;
   const alert = createAlert('lastWriteDamaged', name, text);
   return verdict === 'garbled' ? alert : { ...alert, level: 'warn' };

@@ -13,6 +13,7 @@ export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources
       null,
       `Manager ${name} knows no leader. An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot be reached.`,
     );
+
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     yield createAlert(
@@ -20,6 +21,7 @@ export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources
       null,
       `The cluster is bootstrapping: it will not accept tasks until ${minVoters} managers have joined as voters.`,
     );
+
   const { repair } = replica;
   if (repair !== null)
     yield createAlert(
@@ -34,7 +36,7 @@ export const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
     createAlert('flagsDiffer', flag, text),
   );
 
-/** The managers that have no connection to this leader, or do not respond on it. */
+/** The managers that have no connection to this leader, or are connected but do not respond. */
 export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   if (!replica.isLeader) return [];
   const { progress } = replica.status();
@@ -44,6 +46,7 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
     const silentMs = replica.membership.health.silentMs(id);
     const isInactive = progress.some((each) => each.server === id && !each.recentlyActive);
     if (silentMs === 0 && !isInactive) continue;
+
     const text =
       silentMs > 0
         ? `Manager ${name} has been silent for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`
@@ -83,6 +86,7 @@ export function computeClockAlerts({ host }: Leadership): Alert[] {
       const name = host.nameOf(server);
       return createAlert('clockSkewed', name, describeSkew(name, skewMs));
     });
+
   const text = `The clocks of the managers are up to ${Math.round(apartMs / 1000)} s apart, and no majority agrees, so schedules may run at the wrong time: synchronize the clocks with NTP.`;
   return [createAlert('clockSkewed', null, text)];
 }

@@ -18,17 +18,20 @@ export function computeNodeProblemAlerts(
   const silent: Alert[] = [];
   const leftovers: Alert[] = [];
   const unlimited: Alert[] = [];
+
   for (const [id, problems] of leadership?.nodeProblems ?? []) {
     const { volumeLeftovers = [], limitsContainerMemory, silentEngine } = problems;
     const node = state.nodes.get(id);
     if (node === undefined || !isWithin(node.queues, scope)) continue;
     const about = `nodes/${encodeURIComponent(id)}`;
+
     if (silentEngine !== undefined) {
       const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${silentEngine}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
       const alert = createAlert('engineSilent', id, text, about);
       // People drain a node in order to stop or upgrade its engine.
       silent.push(node.draining ? { ...alert, level: 'warn' } : alert);
     }
+
     const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
     if (first !== undefined) {
       const more =
@@ -38,6 +41,7 @@ export function computeNodeProblemAlerts(
       const text = `The files of a deleted volume remain in ${first.path} on node ${id} (${first.error}): remove that directory as root.${more}`;
       leftovers.push(createAlert('volumeDataLeft', id, text, about));
     }
+
     if (limitsContainerMemory !== false) continue;
     const tasks = [...node.assigned.values()];
     if (
@@ -47,6 +51,7 @@ export function computeNodeProblemAlerts(
       unlimited.push(createAlert('memoryLimitUnenforced', id, text, about));
     }
   }
+
   return [silent, leftovers, unlimited].flatMap((alerts) => alerts.slice(0, maxNamed));
 }
 
@@ -92,6 +97,7 @@ export function computeLostNodeAlerts(
       const alert = createAlert('nodeLost', id, text, `nodes/${encodeURIComponent(id)}`);
       return isIntended ? { ...alert, level: 'warn' } : alert;
     });
+
   const ids = lost.map(({ id }) => id);
   const more = lost.length > MAX_NAMED_NODES ? ` and ${lost.length - MAX_NAMED_NODES} more` : '';
   const names = `${ids.slice(0, MAX_NAMED_NODES).join(', ')}${more}`;
@@ -107,8 +113,9 @@ export function computeSilentNodeAlerts({ liveness }: Leadership): Alert[] {
 }
 
 /**
- * Names the nodes with the least space for the volumes or images that they have. A disk on which a
- * new image had no space counts too, because the engine deletes the parts of a failed pull.
+ * Names the nodes with the least free space for their volumes or images. A node that had no space
+ * to pull an image is listed too, even if its disk has free space now, because the engine deletes
+ * the parts of a failed pull.
  */
 export function computeNodeDiskAlerts(
   { host, usage, nodeProblems }: Leadership,
@@ -125,10 +132,12 @@ export function computeNodeDiskAlerts(
       const text = `Node ${id} had no space for the image ${failed.image} in ${failed.directory ?? "its container engine's directory"}${free ?? ''}, and could not remove any further old image: free some space, or enlarge the disk.`;
       return [{ id, text, freeMiB: 0 }];
     }
+
     if (disk === undefined || !isLow(disk)) return [];
     const text = `Node ${id} has ${disk.freeMiB} of ${disk.totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`;
     return [{ id, text, freeMiB: disk.freeMiB }];
   });
+
   return low
     .sort((a, b) => a.freeMiB - b.freeMiB)
     .slice(0, maxNamed)

@@ -35,6 +35,7 @@ export function computeFailingQueueAlerts(
     const about = `failures?queue=${encodeURIComponent(name)}`;
     return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
   });
+
   const more = failing.length - alerts.length;
   if (more > 0) {
     const text = `Nearly all attempts are failing in ${count(more, 'more queue', 'more queues')}.`;
@@ -57,12 +58,14 @@ export function computeQueueAlerts(
     alerts.push(
       warn('queueLate', `${count(late - maxNamed, 'more queue is', 'more queues are')} late.`),
     );
+
   for (const { name, counts } of listed.filter(isFull).slice(0, maxNamed)) {
     const tasks = count(counts.pending, 'pending task', 'pending tasks');
     alerts.push(
       warn('queueFull', `Queue ${name} is full with ${tasks}, so new tasks are rejected.`, name),
     );
   }
+
   for (const { name, halted } of listed)
     if (halted !== undefined)
       alerts.push(
@@ -72,6 +75,7 @@ export function computeQueueAlerts(
           name,
         ),
       );
+
   const pauses = listPauses(replica.state, scope);
   const paused = pauses.flatMap(({ queue }) => queue ?? []);
   if (paused.length < pauses.length)
@@ -81,6 +85,7 @@ export function computeQueueAlerts(
         'The whole cluster is paused: no task will start until you run quorate resume.',
       ),
     );
+
   for (const name of paused.slice(0, maxNamed)) {
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
@@ -91,17 +96,23 @@ export function computeQueueAlerts(
   const more = paused.length - maxNamed;
   if (more > 0)
     alerts.push(warn('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`));
+
   return alerts;
 }
 
-/** A sentence that names the group which its own limit holds back for longest, if there is one. */
+/**
+ * Returns a sentence that names the group that has been held back for longest by a per-group limit,
+ * or an empty string if there is no such group.
+ */
 function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): string {
   const { state } = replica;
   const queue = state.queues.byName.get(name);
   if (queue === undefined || (bottleneck?.code !== 'perGroup' && bottleneck?.code !== 'ordered'))
     return '';
+
   const group = findMostHeldGroup(state, queue, replica.clusterMs());
   if (group === null) return '';
+
   const others = queue.heldGroups.size - 1;
   const who =
     others === 0
@@ -111,12 +122,14 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
 }
 
 /**
- * A sentence if most of the tasks that hold up an ordered queue have failed before. The order is then
- * not the cause of the delay. Those failures can be too few or too far apart for `queueFailing`.
+ * Returns a sentence if most of the tasks that hold up an ordered queue have failed before. The
+ * failures, and not the ordering, are then the cause of the delay. They can be too few or too far
+ * apart to raise `queueFailing`.
  */
 function describeFailingBlockers({ state }: Replica, { name, bottleneck }: QueueView): string {
   const queue = state.queues.byName.get(name);
   if (queue === undefined || bottleneck?.code !== 'ordered') return '';
+
   let [sampled, failing] = [0, 0];
   for (const { first } of queue.heldGroups) {
     if (first === null) continue;
@@ -128,6 +141,7 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
     if (++sampled >= MAX_SAMPLED_GROUPS) break;
   }
   if (2 * failing <= sampled) return '';
+
   const [one, many] = ['The task that blocks the others is', 'The tasks that block the others are'];
   const who =
     failing < sampled ? 'Most of the tasks that block the others are' : sampled === 1 ? one : many;

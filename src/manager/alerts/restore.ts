@@ -21,8 +21,9 @@ export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTim
 }
 
 /**
- * A drill makes an independent copy. But such a copy can become the real cluster, and be restored with
- * `--take-over` a year later. Only that kind of restore leaves the channels of the backup switched on.
+ * Whether the latest restore was a drill, which makes an independent copy of a cluster. `copyOf`
+ * alone does not prove that: a copy can become the real cluster, and be restored with `--take-over`
+ * a year later. Only such a takeover leaves the backup's channels switched on.
  */
 function isDrill({ access, notifications, recorder }: ClusterState): boolean {
   const hasKeptChannel = [...notifications.channels.values()].some(

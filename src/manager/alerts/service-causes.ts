@@ -65,6 +65,7 @@ function isStartOverdue(state: ClusterState, service: Service, nowMs: ClusterTim
     if (state !== 'starting' || status === null || mayUseImageCheck) return false;
     return nowMs - status.since >= update.healthyDeadline;
   };
+
   const hasFailed = service.failures.some(
     (failure) => failure.version === version && failure.at >= rollout.startedAt,
   );

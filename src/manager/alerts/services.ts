@@ -26,6 +26,7 @@ export function computeServiceAlerts(
     .sort((a, b) => compareAlerts(a, b) || a.text.localeCompare(b.text));
   const more = all.splice(maxNamed);
   if (more[0] === undefined) return all;
+
   const text = `${more.length} more ${more.length === 1 ? 'service needs' : 'services need'} attention: see quorate services.`;
   return [...all, { ...more[0], subject: null, text, about: 'services' }];
 }
@@ -39,6 +40,7 @@ interface Finding {
 function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedAlert | null {
   const { id, counts } = status;
   if (status.state === 'removing') return null;
+
   const about = `services/${id}`;
 
   if (status.cause === 'lastNodeLost') {
@@ -117,6 +119,7 @@ export function computeMemoryAlerts(
     const task = state.tasks.get(taskId(id));
     const used = task && leadership?.taskUsage.get(task)?.used;
     if (!task || !used || !inScope(scope, queueOf(task))) continue;
+
     const service = task.options.serviceId as string;
     const text = `Instance ${id} uses ${used.memoryMiB} of its ${task.options.resources.memoryMiB} MiB of memory, and will be killed if it needs more. Look for a leak, or raise the limit: see quorate services ${service}.`;
     byService.set(service, createAlert('serviceMemoryHigh', service, text, `services/${service}`));

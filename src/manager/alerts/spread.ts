@@ -8,8 +8,8 @@ import type { ServiceStatus } from '../summaries/services.js';
 const MAX_ALERTS = 5;
 
 /**
- * Names the settled services that have at least two more instances in one zone than in another with
- * a matching node. PERF: O(nodes) for each service with `spreadBy`.
+ * Names the settled services that are spread unevenly: one zone has at least two more instances
+ * than another zone that has a matching node. PERF: O(nodes) for each service with `spreadBy`.
  */
 export function computeSpreadAlerts(
   state: ClusterState,
@@ -26,11 +26,13 @@ export function computeSpreadAlerts(
 function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
   const { id, spreadBy } = service;
   if (spreadBy === null) return null;
+
   const counts = new Map<string, number>();
   const add = (node: NodeEntry, count: number): void => {
     const zone = getLabel(node, spreadBy) ?? '';
     if (zone !== '' || count > 0) counts.set(zone, (counts.get(zone) ?? 0) + count);
   };
+
   for (const node of findEligibleNodes(state, toInstanceSpec(service, getVersion(service))))
     add(node, 0);
   for (const { instance, state: health } of observeAll(state, id)) {
@@ -38,9 +40,11 @@ function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
     const node = nodeId && state.nodes.get(nodeId);
     if (node && health === 'healthy') add(node, 1);
   }
+
   const zones = [...counts].sort().sort(([, a], [, b]) => b - a);
   const [most, least] = [zones[0], zones.at(-1)];
   if (most === undefined || least === undefined || most[1] - least[1] < 2) return null;
+
   const text = `Service ${id} has ${most[1]} instances in ${spreadBy}=${most[0]}, and ${least[1]} in ${spreadBy}=${least[0]}: to spread the instances evenly, make sure that the nodes have room, then scale the service up and down again.`;
   return createAlert('spreadUneven', id, text, `services/${id}`);
 }

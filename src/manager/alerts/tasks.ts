@@ -19,8 +19,8 @@ const MAX_NAMED_CLASSES = 3;
 const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows' } as const;
 
 /**
- * The jobs that no node could run even if it were empty, or whose volume a service keeps.
- * The most numerous kinds come first.
+ * The jobs that would not fit on any node even if that node were empty, and the jobs that need a
+ * volume which a service holds. The most numerous kinds of job come first.
  */
 export function computeUnschedulableAlerts(
   state: ClusterState,

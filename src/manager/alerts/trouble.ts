@@ -15,11 +15,13 @@ const MAX_NAMED = 5;
 export function listTrouble(state: ClusterState, scope?: Scope, maxNamed = MAX_NAMED): Alert[] {
   const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(queues, scope));
   const tasks = findStuckTasks(state).filter((task) => canSee(scope, task));
+
   const alerts = nodes.slice(0, maxNamed).map(describeDegraded);
   if (nodes.length > maxNamed) {
     const text = `There are ${nodes.length} degraded nodes in all.`;
     alerts.push(createAlert('nodeDegraded', null, text, 'nodes?text=degraded'));
   }
+
   alerts.push(...[...findFailingNodes(state, scope)].slice(0, maxNamed).map(describeFailing));
   alerts.push(...tasks.slice(0, maxNamed).map(describeStuck));
   if (tasks.length > maxNamed)

@@ -12,8 +12,8 @@ const HOUR_MS = 3_600_000;
 const MAX_READS = 250;
 
 /**
- * The workflows and arrays that failed in the last hour, newest first. One that is retried or
- * deleted is no longer stored as failed, so its alert ends at once.
+ * The workflows and arrays that failed in the last hour, newest first. A workflow that is retried
+ * or deleted is no longer stored as failed, so its alert ends at once.
  */
 export function computeWorkflowAlerts(
   state: ClusterState,
@@ -33,7 +33,7 @@ export function computeWorkflowAlerts(
   return alerts;
 }
 
-/** Leaves out parts of a workflow and children of a handler, which may tolerate the failure. */
+/** Leaves out members of a workflow and children of a handler: the parent may tolerate failures. */
 function* findFailed(
   { finished }: ClusterState,
   lookup: RecordLookup,
@@ -42,11 +42,13 @@ function* findFailed(
 ) {
   const isFailedWorkflow = ({ kind, state, queue }: SlotGroup): boolean =>
     kind === 'workflow' && state === 'failed' && inScope(scope, queue);
+
   let reads = 0;
   for (let index = finished.heads.length - 1; index >= 0 && reads < MAX_READS; index--) {
     const { first, untilMs, groups } = finished.heads[index] as PackSummary;
     if (untilMs < sinceMs) return;
     if (!groups.some(isFailedWorkflow)) continue;
+
     reads++;
     const pack = readPack(finished, first, lookup);
     const { header } = pack;

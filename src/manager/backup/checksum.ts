@@ -11,13 +11,18 @@ const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
 const TEXT_BYTES = 72;
 export const TRAILER_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
 
-/** `hash` has all bytes before it. Uncompressed, so that it does not depend on the zlib version. */
+/**
+ * Encodes the trailer. `hash` must cover all bytes before the trailer. The trailer is not
+ * compressed, so its bytes do not depend on the version of zlib.
+ */
 export function encodeTrailer(hash: Hash): Buffer {
   const text = Buffer.from(`sha256 ${hash.digest('hex')}\n`);
+
   // RFC 1951, section 3.2.4: a final stored block, with its length and the complement of that.
   const block = Buffer.from([1, 0, 0, 0, 0]);
   block.writeUInt16LE(text.length, 1);
   block.writeUInt16LE(~text.length & 0xffff, 3);
+
   const end = Buffer.alloc(8);
   end.writeUInt32LE(crc32(text), 0);
   end.writeUInt32LE(text.length, 4);

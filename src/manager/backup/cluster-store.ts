@@ -31,6 +31,9 @@ export async function openClusterStore(
   return open(store, store.credentials, { ...options, readOnly: store.isReadOnly });
 }
 
-/** The ids of the clusters of which this cluster is an independent copy: the first, and the latest. */
+/**
+ * If this cluster is an independent copy, returns the ids of the clusters that it descends from:
+ * the original cluster, and the cluster from which the latest copy was made.
+ */
 export const listOrigins = ({ originId, access }: ClusterState): string[] =>
   [...new Set([originId, access.copyOf])].filter((id) => id != null);

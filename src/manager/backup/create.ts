@@ -26,8 +26,9 @@ import {
 } from './secrets.js';
 
 /**
- * A backup is stopped after a period in which it has read too little, because deleted records keep
- * their disk space while the snapshot is open. A limit on the whole time would exclude large states.
+ * While a backup's snapshot is open, deleted records keep their disk space. So a backup is stopped
+ * if it reads less than `MIN_BYTES_PER_PERIOD` in one period. A limit on the total time would make
+ * it impossible to back up a large state.
  */
 export const PROGRESS_PERIOD_MS = 600_000;
 export const MIN_BYTES_PER_PERIOD = 16 << 20;
@@ -92,6 +93,7 @@ async function createHeader(
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version } = counters === undefined ? createState() : decodeMeta(counters);
   const { cas, recoveryKey } = record === undefined ? createState().access : decodeAccess(record);
+
   return {
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,
@@ -122,11 +124,13 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
   let reading = false;
   let timedOut = false;
+
   const close = async (): Promise<void> => {
     // End the iterator first, because it keeps the snapshot open.
     await chunks.return?.();
     await snapshot.close();
   };
+
   let bytesInPeriod = 0;
   const checkProgress = (): void => {
     timedOut = bytesInPeriod < MIN_BYTES_PER_PERIOD;
@@ -135,6 +139,7 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
     else if (!reading) close().catch(() => undefined);
   };
   let timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
+
   return (async function* () {
     try {
       for (;;) {
@@ -143,6 +148,7 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
             'overloaded',
             `the backup was stopped after ${PROGRESS_PERIOD_MS / 60_000} minutes with almost no progress: write it to a faster disk or network`,
           );
+
         reading = true;
         const { done, value } = await chunks.next();
         reading = false;

@@ -3,9 +3,11 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { requireStore } from './cluster-store.js';
 
 /**
- * Seals the key of one backup, or opens a sealed key. Both are in hex. A restore must survive a
- * failover, so the key is part of the state, and so of a file from `quorate backup FILE`. Such a file
- * never has the store's credentials in plain text, so a pad that is derived from them hides the key.
+ * Seals the key of one backup, or unseals a sealed key. Keys are in hex.
+ *
+ * A restore must survive a failover, so the key is stored in the state. It therefore also ends up
+ * in any file that `quorate backup FILE` writes. Such a file never contains the store's credentials
+ * in plain text, so we hide the key by XORing it with a pad that is derived from those credentials.
  */
 export function toggleSeal(state: ClusterState, backupId: string, key: string): string {
   const secret = requireStore(state).credentials?.secretAccessKey ?? '';

@@ -27,6 +27,7 @@ export async function* packBackup(
   const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: 64 << 10 });
   // An error of the source destroys gzip with that error, which the loop below throws.
   pipeline(Readable.from(frames(header, chunks), { highWaterMark: 1 }), gzip, () => {});
+
   const hash = createHash('sha256');
   for await (const bytes of gzip as AsyncIterable<Buffer>) {
     hash.update(bytes);
@@ -73,7 +74,8 @@ export async function saveBackup(
         `${path} was not written: the backup arrived incomplete. Make it again`,
       );
   }
-  // Only the owner may read it: tasks contain the values of their environment variables.
+
+  // Only the owner may read the file, because tasks contain the values of environment variables.
   await replaceFile(path, verify(), { temporary: `${path}${PART_SUFFIX}`, mode: 0o600 });
   return size;
 }
@@ -106,6 +108,7 @@ export async function openBackup(
     bytes += chunk.length;
     onProgress(bytes);
   }
+
   const isValid = check.isValid();
   if (!isValid && file.isEncrypted)
     throw new BackupError(
@@ -123,9 +126,11 @@ export async function openBackup(
     pipeline(takeBytes(file.read(), bytes - TRAILER_BYTES), gunzip, () => {});
     return new ByteReader(gunzip as AsyncIterable<Buffer>);
   };
+
   const first = content();
   const header = parseHeader(path, await first.line());
   await first.close();
+
   return {
     header,
     bytes,

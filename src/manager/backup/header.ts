@@ -12,12 +12,12 @@ export interface BackupHeader {
   readonly clusterId: string;
   /** The text of `formatTimeline`. */
   readonly timeline: string;
-  /** Milliseconds since 1970, by the clock of the manager that made it. */
+  /** Milliseconds since 1970, by the clock of the manager that made the backup. */
   readonly createdAt: WallTime;
   /** The name of that manager, and its version of Quorate. */
   readonly createdBy: string;
   readonly version: string;
-  /** The version of the records in the state. A manager reads only its own. */
+  /** The version of the records in the state. A manager can read only its own record version. */
   readonly recordVersion: number;
   readonly clusterVersion: number;
   /** `meta.index` is the revision of the state. */
@@ -27,7 +27,10 @@ export interface BackupHeader {
   readonly tls: boolean;
   /** The CAs, encrypted for the recovery key. Null without CAs or without a recovery key. */
   readonly cas: EncryptedBox | null;
-  /** The values of secrets, likewise. Null without a recovery key, and missing without values. */
+  /**
+   * The values of secrets, encrypted for the recovery key. Null if there is no recovery key, and
+   * missing if there are no values.
+   */
   readonly secrets?: EncryptedBox | null;
 }
 

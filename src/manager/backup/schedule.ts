@@ -56,14 +56,17 @@ export function scheduleBackups(
   const isOwnTurn = async (): Promise<boolean> => {
     const { leadership, leaderId, monitor, config } = replica;
     if (leadership !== null) return true;
+
     const before = monitor
       .listBackupManagers()
       .filter(({ id }) => id === leaderId || id < config.serverId);
     if (dueChecks <= CHECKS_PER_TURN * before.length) return false;
     return !(await isBeingWritten(plan.directory, prefix, clock.wallMs()));
   };
+
   const backUpIfDue = async (): Promise<void> => {
     if (replica.leadership === null && replica.leader === null) return;
+
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
     stats.newestAt =
@@ -73,12 +76,14 @@ export function scheduleBackups(
     const isDue = stats.newestAt === null || nowMs - stats.newestAt >= plan.everyMs;
     dueChecks = isDue ? dueChecks + 1 : 0;
     if (!isDue || !(await isOwnTurn())) return;
+
     const path = join(plan.directory, `${prefix}${formatTimestamp(nowMs)}${SUFFIX}`);
     const startedAt = clock.nowMs();
     const bytes = await saveBackup(
       path,
       abortable(await createBackup(source), () => stopping),
     );
+
     dueChecks = 0;
     stats.succeeded += 1;
     stats.newestAt = nowMs;
@@ -87,8 +92,10 @@ export function scheduleBackups(
       bytes,
       ms: Math.round(clock.nowMs() - startedAt),
     });
+
     await removeOld(nowMs);
   };
+
   const removeOld = async (nowMs: WallTime): Promise<void> => {
     // Backups from before the clock was set back sort last, and must not displace newer ones.
     const old = (await listBackups(plan.directory, prefix))
@@ -101,6 +108,7 @@ export function scheduleBackups(
     for (const { name } of [...old, ...abandoned])
       await fsp.rm(join(plan.directory, name), { force: true });
   };
+
   const run = async (): Promise<void> => {
     let retryMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
     try {
@@ -118,14 +126,17 @@ export function scheduleBackups(
         );
       }
     }
+
     replica.monitor.isBackupFailing = stats.error !== null;
     if (!stopping) timer = clock.after(retryMs, next);
   };
+
   let running = Promise.resolve();
   const next = (): void => {
     running = run();
   };
   next();
+
   return {
     stats,
     everyMs: plan.everyMs,

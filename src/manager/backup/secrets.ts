@@ -14,10 +14,15 @@ import type { Secret } from '../../model/secret.js';
 import { encryptFor } from '../keys/recovery-key.js';
 import type { BackupHeader } from './header.js';
 
-/** By the id of their secret. The target of a channel is kept as JSON, under `toChannelId`. */
+/**
+ * The values of each secret, by its id. A channel's target is kept as JSON, under `toChannelId`.
+ */
 export type SecretValues = { readonly [id: string]: Secret['values'] };
 
-/** The credentials of the store are sealed with the secrets. The id of a real secret has a colon. */
+/**
+ * The store's credentials are sealed together with the secrets, under this id. It cannot collide
+ * with the id of a real secret, which always contains a colon.
+ */
 const STORE_ID = 'backupStore';
 
 /** Returns the record with these credentials for its store, if it has a store. */
@@ -46,12 +51,13 @@ export const isChannelKey = (key: string): boolean =>
 export const withoutTarget = (record: Uint8Array): Uint8Array =>
   encodeRecord({ ...CHANNELS.decode(record), target: null });
 
-/** The id of a secret cannot contain a slash. */
+/** This cannot collide with the id of a secret, which never contains a slash. */
 const toChannelId = (name: string): string => `channel/${name}`;
 
 /**
- * An independent copy never gets the targets, even if it gets the other secrets. Its alerts would
- * be taken for those of the real cluster, and its heartbeats would hide that cluster's death.
+ * An independent copy of a cluster never gets the targets of the channels, even if it gets the
+ * other secrets. The copy's alerts would be mistaken for alerts of the real cluster, and the copy's
+ * heartbeats would hide the real cluster's death.
  */
 export function restoreChannel(
   record: Uint8Array,
@@ -74,13 +80,16 @@ export async function sealSecrets(
     const { id, values } = SECRETS.decode(record);
     if (values.length > 0) all[id] = values;
   }
+
   const access = snapshot.get(ACCESS_KEY);
   const credentials = access && decodeAccess(access).backupStore?.credentials;
   if (credentials) all[STORE_ID] = [{ version: 1, value: JSON.stringify(credentials) }];
+
   for await (const [, record] of snapshot.scan(CHANNELS.range)) {
     const { name, target } = CHANNELS.decode(record);
     if (target !== null) all[toChannelId(name)] = [{ version: 1, value: JSON.stringify(target) }];
   }
+
   if (Object.keys(all).length === 0) return {};
   return { secrets: recoveryKey === null ? null : encryptFor(recoveryKey, JSON.stringify(all)) };
 }

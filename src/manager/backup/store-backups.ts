@@ -45,7 +45,7 @@ interface Attempt {
 
 interface Failure {
   readonly error: Error;
-  /** The settings with which the backup has failed. Other settings are tried at once. */
+  /** The settings with which the backup failed. If they change, the backup is retried at once. */
   readonly store: BackupStore;
   /** The number of the attempt. */
   readonly attempt: number;
@@ -61,7 +61,10 @@ export class StoreBackups {
   #attempt: Attempt | null = null;
   #attemptCount = 0;
   #failure: Failure | null = null;
-  /** Somebody wants a backup that has at least `revision`. Attempts from `firstAttempt` on have it. */
+  /**
+   * The latest request for a backup that includes `revision`. Attempts with the number
+   * `firstAttempt` or higher began after the request, so they include that revision.
+   */
   #request: { readonly revision: number; readonly firstAttempt: number } | null = null;
   #timer: Timer | null = null;
   #isStopping = false;
@@ -85,12 +88,13 @@ export class StoreBackups {
   }
 
   /**
-   * Returns a backup that has at least this revision, or null if the backup is still to come. Throws
-   * the error of the attempt that was made for it.
+   * Returns a backup that includes this revision, or null if that backup is still to come. If the
+   * attempt to make the backup has failed, throws the attempt's error.
    */
   poll(revision: number): StoredBackup | null {
     const { last } = requireStore(this.#options.replica.state);
     if (last !== null && last.revision >= revision) return last;
+
     // After a failover, the new leader does not know the request yet.
     if (this.#request === null || this.#request.revision < revision) this.request(revision);
     const error = this.#findRequestError();
@@ -103,6 +107,7 @@ export class StoreBackups {
     const { replica, clock } = this.#options;
     this.#timer?.cancel();
     if (this.#isStopping) return;
+
     const store = replica.isLeader ? replica.state.access.backupStore : undefined;
     if (store === undefined) {
       this.#failure = null;
@@ -111,9 +116,11 @@ export class StoreBackups {
     }
     if (this.#attempt !== null && !isSameAccess(this.#attempt.store, store))
       this.#attempt.controller.abort();
+
     const isIdle = store !== undefined && !store.isReadOnly && this.#attempt === null;
     const waitMs = isIdle ? this.#getWaitMs(store) : CHECK_MS;
     if (isIdle && waitMs <= 0) this.#begin(store);
+
     const wake = () => this.wake();
     this.#timer =
       waitMs > 0 && waitMs < CHECK_MS
@@ -142,6 +149,7 @@ export class StoreBackups {
     const isRequested = this.#request !== null && this.#request.revision > (last?.revision ?? -1);
     if (isRequested && this.#findRequestError() === null) return 0;
     if (failure !== null) return failure.retryAt - clock.nowMs();
+
     // A key is usually replaced because it was lost, and then no existing backup can be opened.
     const isUsable =
       last?.source.timeline === formatTimeline(replica.members.book.timeline) &&
@@ -153,6 +161,7 @@ export class StoreBackups {
     const { clock, logger } = this.#options;
     const controller = new AbortController();
     const attempt = ++this.#attemptCount;
+
     const onFailure = (error: Error): void => {
       if (controller.signal.aborted) return;
       const againMs = Math.min(RETRY_MS, store.everyMs);
@@ -163,6 +172,7 @@ export class StoreBackups {
         againMs,
       });
     };
+
     const done = this.#run(store, controller.signal)
       .catch(onFailure)
       .finally(() => {
@@ -177,11 +187,13 @@ export class StoreBackups {
     // A new leader may not have applied the last backup's record, or a change of the store, yet.
     await replica.read();
     if (replica.state.access.backupStore !== settings) return;
+
     const [startedAt, startedMs] = [replica.clusterMs(), clock.nowMs()];
     const store = await openClusterStore(replica.state, { signal });
     try {
       const backup = await uploadState(this.#options, store);
       await this.#record(settings, backup, startedAt);
+
       this.counts.success += 1;
       this.#failure = null;
       const ms = Math.round(clock.nowMs() - startedMs);
@@ -191,6 +203,7 @@ export class StoreBackups {
         bytes: backup.bytes,
         ms,
       });
+
       await this.#prune(store, backup, signal);
     } finally {
       store.close();
@@ -241,6 +254,7 @@ async function uploadState(
   const { recoveryKey } = replica.state.access;
   if (recoveryKey === null)
     throw new Error('the cluster has no recovery key: create a key with quorate backup key');
+
   const recipient = toRecipient(recoveryKey);
   const source = {
     clusterId,
@@ -248,11 +262,13 @@ async function uploadState(
     volume: null,
   };
   const name = createBackupName(source, replica.state.revision, replica.dateMs(), random);
+
   const plain = await createBackup(options);
   // The CAs and the secrets inside the backup are sealed for the key that the snapshot has.
   const isSameKey = replica.state.access.recoveryKey === recoveryKey;
   const data = await uploadData(store, name, encrypt(plain, recipient));
   if (!isSameKey) throw new Error('the recovery key was replaced when the backup began');
+
   await writeManifest(store, {
     format: 1,
     ...name,

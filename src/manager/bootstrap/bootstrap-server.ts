@@ -23,6 +23,7 @@ export async function serveBootstrap(
     return503OnClosing: false,
     frameworkErrors: (_error, _request, reply) => reject(reply),
   });
+
   // A hook runs before the body is parsed, so every body gets the same error.
   app.addHook('onRequest', (request, reply, done) => {
     const [path, query] = request.url.split('?');
@@ -30,6 +31,7 @@ export async function serveBootstrap(
     const clusterId = new URLSearchParams(query).get('cluster');
     if ((path === routes.getLeader.path || path === WORKER_CONNECT_PATH) && clusterId)
       bootstrapper.clusterRequested(clusterId.slice(0, 128));
+
     // The real server takes over this port soon.
     reply.header('connection', 'close');
     if (request.is404) reject(reply);
@@ -37,6 +39,7 @@ export async function serveBootstrap(
   });
   app.get(routes.getManager.path, async () => bootstrapper.identity);
   app.get('/healthz', async () => ({ status: 'ok' }));
+
   await app.listen({ host: listen.host, port: listen.port });
   return () => app.close();
 }

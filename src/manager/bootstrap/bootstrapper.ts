@@ -26,7 +26,10 @@ export interface BootstrapIntent {
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
   /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
   readonly bootstrapper: string | null;
-  /** A manager that already had a cluster when this disk was to bootstrap one. It never will then. */
+  /**
+   * Set if this disk was about to bootstrap a cluster, but found a manager that already had a
+   * cluster. This disk will then never bootstrap.
+   */
   readonly existing?: ExistingMember;
 }
 
@@ -50,7 +53,7 @@ export interface BootstrapperOptions {
   readonly expected: readonly { readonly name: string; readonly api: string }[];
   /** Null for an empty directory. */
   readonly intent: BootstrapIntent | null;
-  /** Must be durable when it returns. */
+  /** The intent must be durable when this function returns. */
   readonly save: (intent: BootstrapIntent) => void;
   readonly transport: Transport;
   readonly clock: Clock;
@@ -85,7 +88,7 @@ export class Bootstrapper {
     if (intent === null) save(this.#intent);
   }
 
-  /** The response to getManager meanwhile. */
+  /** The response to `getManager` while this manager belongs to no cluster. */
   get identity(): ManagerIdentity {
     const { settings, expected, version } = this.#options;
     return {
@@ -101,7 +104,7 @@ export class Bootstrapper {
     };
   }
 
-  /** The response to every other request meanwhile. */
+  /** The response to every other request while this manager belongs to no cluster. */
   get rejection(): Problem {
     return problem(
       'notBootstrapped',
@@ -110,7 +113,7 @@ export class Bootstrapper {
     );
   }
 
-  /** A worker or client named this cluster, so it exists and none may be bootstrapped here. */
+  /** A worker or client asked for this cluster. So it exists, and we must not bootstrap another. */
   clusterRequested(clusterId: string): void {
     this.#requestedCluster = clusterId;
   }
@@ -119,7 +122,7 @@ export class Bootstrapper {
     this.#closed = true;
   }
 
-  /** Resolves with null if it was closed before the disk had an identity. */
+  /** Resolves with null if `close` was called before the disk got an identity. */
   async acquireIdentity(): Promise<ClusterIdentity | null> {
     const { clock, random } = this.#options;
     while (!this.#closed) {
@@ -138,11 +141,13 @@ export class Bootstrapper {
     // enter.ts has already checked that no listed manager has a cluster.
     if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
       return this.#createCluster(newClusterId, []);
+
     const others = expected.filter(({ name }) => name !== settings.name);
     const identities = await Promise.all(others.map(({ api }) => this.#fetchIdentity(api)));
     const responses = new Map(
       others.map(({ name }, index) => [name, toPeerState(name, identities[index] ?? null)]),
     );
+
     const initialCluster = expected.map(({ name }) => name);
     const decision = decideBootstrap(
       {
@@ -153,6 +158,7 @@ export class Bootstrapper {
       },
       responses,
     );
+
     switch (decision.action) {
       case 'join': {
         const via = others.findIndex(({ name }) => name === decision.via);
@@ -179,6 +185,7 @@ export class Bootstrapper {
   #createCluster(clusterId: string, others: readonly ManagerIdentity[]): ClusterIdentity {
     const { settings, random, logger } = this.#options;
     this.#save({ ...this.#intent, newClusterId: clusterId });
+
     const initialManagers =
       others.length === 0
         ? []
@@ -194,6 +201,7 @@ export class Bootstrapper {
       cluster: clusterId,
       expected: initialManagers.map(({ name }) => name),
     });
+
     const text = encodeAddressBook(book);
     const self = serverId(1);
     return {
@@ -229,18 +237,21 @@ export class Bootstrapper {
           known: book as KnownBook,
         };
       }
+
       if (result.kind === 'unreachable')
         others.push(`${address} does not respond (${result.reason})`);
       else if (result.problem.code === 'notBootstrapped')
         others.push(`${address} has not joined it yet either`);
       else rejection = result.problem;
     }
+
     if (rejection?.code === 'noLeader') {
       this.#reportWait(
         `cluster ${clusterId} has no leader, so no manager can join. If that lasts, too few of its managers are running: start the others on their old disks, or recover from one that is left (quorate recover)`,
       );
       return null;
     }
+
     const permanent =
       rejection !== null && rejection.retryAfterMs === undefined ? rejection.code : null;
     this.#reportWait(

@@ -54,10 +54,12 @@ export function decideBootstrap(
     return wait(
       `${silent.join(' and ')} must respond first, because the cluster may already exist there`,
     );
+
   if (local.requestedCluster !== null)
     return wait(
       `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or bootstrap a new one (quorate init)`,
     );
+
   for (const [name, response] of responses)
     if (response.state === 'empty' && !sameNames(response.initialCluster, local.initialCluster))
       return wait(
@@ -69,6 +71,7 @@ export function decideBootstrap(
     return local.bootstrapper === seed
       ? wait(`${seed} will bootstrap the cluster`)
       : { action: 'follow', seed };
+
   const undecided = [...responses]
     .filter(([, response]) => response.state === 'empty' && response.bootstrapper !== seed)
     .map(([name]) => name);

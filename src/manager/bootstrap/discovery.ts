@@ -18,14 +18,16 @@ export interface DiscoveryOptions {
 }
 
 /**
- * Finds managers that moved to other addresses. Usually a moved manager connects to the others and
- * reports its address; when several move at once, nobody can. Asks only addresses at which no
- * manager is connected. The returned function stops it.
+ * Finds managers that have moved to other addresses. Usually a manager that has moved connects to
+ * the others and reports its new address. That fails if several managers move at once, because they
+ * look for each other at their old addresses. Only addresses at which no manager is connected are
+ * probed. The returned function stops the search.
  */
 export function startDiscovery(options: DiscoveryOptions): () => void {
   const { addresses, clusterId, members, silentMs, transport, clock } = options;
   let timer: Timer | null = null;
   let closed = false;
+
   const probe = async (address: string): Promise<void> => {
     const result = await transport.call(address, 'getManager', NO_INPUT, {
       timeoutMs: REQUEST_TIMEOUT_MS,
@@ -36,11 +38,13 @@ export function startDiscovery(options: DiscoveryOptions): () => void {
       result.response.serverId === null
     )
       return;
+
     members.learnAddresses(serverId(result.response.serverId), {
       peer: result.response.peer,
       api: result.response.api,
     });
   };
+
   const poll = async (): Promise<void> => {
     const known = new Set(
       members.managers
@@ -50,6 +54,7 @@ export function startDiscovery(options: DiscoveryOptions): () => void {
     await Promise.all(addresses.filter((address) => !known.has(address)).map(probe));
     if (!closed) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   };
+
   if (addresses.length > 0) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   return () => {
     closed = true;

@@ -39,9 +39,10 @@ type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
 };
 
 /**
- * Reads from the data directory whether it has its cluster identity: then `config` is complete,
- * else `intent` says which cluster it is meant for. Changes nothing and uses no network. Rejects
- * with ConfigError, StorageError or ClusterExistsError if the manager could not start.
+ * Checks whether the data directory has its cluster identity. If so, `config` is complete.
+ * Otherwise `intent` says which cluster the directory is meant for. Changes nothing and uses no
+ * network. Rejects with ConfigError, StorageError or ClusterExistsError if the manager would be
+ * unable to start.
  */
 export async function inspectDirectory(
   settings: ManagerSettings,
@@ -61,16 +62,19 @@ export async function inspectDirectory(
     if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
     return { config };
   }
+
   const intent = readIntent(directory);
   if (intent?.existing !== undefined) throw new ClusterExistsError(directory, intent.existing);
   rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
   if (intent?.joinTarget != null) requirePeerPort(settings);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
+
   const joinToken =
     intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
   if (tls === true && hasNoCluster(intent) && joinToken === undefined)
     throw new ConfigError(formatTokenRequired(directory));
   if (tls === true) requireKeyring(directory, () => joinToken);
+
   return { config: null, intent, token: joinToken };
 }
 
@@ -111,9 +115,11 @@ export async function enterCluster(
     throw openFailed(settings.directory, error);
   });
   ignoreInGit(settings.directory);
+
   if (intent?.newClusterId != null && settings.tls === true)
     await refuseSecondCluster(settings, intent, options.expected);
   options.onWait?.();
+
   const transport = createHttpTransport({
     clock: systemClock,
     ...(token === undefined ? {} : { token }),
@@ -123,6 +129,7 @@ export async function enterCluster(
     intent = await findCluster(transport, settings, options);
     if (intent === null) return null;
   }
+
   const bootstrapper = new Bootstrapper({
     settings,
     expected: options.expected,
@@ -134,8 +141,9 @@ export async function enterCluster(
     random: systemRandom,
     logger: options.logger,
   });
-  // With TLS, nothing is served while waiting, because the manager has no certificate yet. One
-  // that is alone does not wait.
+
+  // With TLS, nothing is served while waiting, because the manager has no certificate yet. A
+  // manager that runs alone has nobody to wait for.
   const closeServer =
     settings.tls === true || settings.isAlone === true
       ? () => Promise.resolve()
@@ -144,6 +152,7 @@ export async function enterCluster(
           .catch((error: unknown) => {
             throw listenError(error, 'the API', settings.listen.api, '--listen');
           });
+
   void options.stop.then(() => bootstrapper.close());
   try {
     const identity = await bootstrapper.acquireIdentity();
@@ -225,6 +234,7 @@ async function findCluster(
   void stop.then(() => {
     stopped = true;
   });
+
   while (!stopped) {
     let reason = '';
     let permanentError: QuorateError | null = null;
@@ -239,6 +249,7 @@ async function findCluster(
       }
     }
     if (permanentError !== null) throw permanentError;
+
     logger.log(
       'info',
       `no manager in --initial-cluster could be asked for the cluster yet: ${reason}`,
@@ -270,7 +281,7 @@ export const writeJoinToken = (directory: string, token: string): void =>
 export const readJoinToken = (directory: string): string | undefined =>
   readSecret<string>(directory, JOIN_TOKEN) ?? undefined;
 
-/** Returns null if there is none. */
+/** Returns null if the directory has no intent. */
 export function readIntent(directory: string): BootstrapIntent | null {
   const path = join(directory, JOINING);
   const stored = readChecksummed(path);
@@ -280,6 +291,7 @@ export function readIntent(directory: string): BootstrapIntent | null {
       'storageDamaged',
       `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`,
     );
+
   const { formatVersion, ...intent } = stored as BootstrapIntent & { formatVersion?: number };
   checkFormatVersion(formatVersion);
   return intent;

@@ -54,10 +54,12 @@ export function commitInitialAccess(
   let timer: Timer | null = null;
   let token = readSecret<Token>(directory, FIRST_TOKEN);
   const publicKey = readSecret<string>(directory, FIRST_RECOVERY_KEY);
+
   const commands: Command[] = [];
   if (token !== null && ca !== undefined) commands.push({ type: 'addCa', ca, after: null });
   if (token !== null) commands.push({ type: 'putToken', token });
   if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });
+
   const poll = async (): Promise<void> => {
     if (replica.leadership !== null) {
       const outcomes = await replica.propose(commands, COMMAND_BYTES).catch(() => []);
@@ -70,6 +72,7 @@ export function commitInitialAccess(
     }
     if (!replica.isStopping) timer = clock.after(RETRY_MS, () => void poll());
   };
+
   if (commands.length > 0) void poll();
   return { isPending: (id) => token?.id === id, close: () => timer?.cancel() };
 }

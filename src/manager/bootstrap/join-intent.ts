@@ -23,13 +23,16 @@ export async function createJoinIntent(
       result.permanent?.code ?? 'noLeader',
       result.permanent?.detail ?? `no manager responds at ${address} (${result.reason})`,
     );
+
   const { clusterId, name } = result.response;
   if (clusterId === null)
     throw new QuorateError(
       'notBootstrapped',
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
     );
+
   await checkToken(transport, address);
+
   // Store the addresses of all managers, because this one may be down when the new one starts.
   const all = await transport.call(address, 'listManagers', NO_INPUT, CALL_OPTIONS);
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
@@ -53,6 +56,7 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
         : detail,
     );
   }
+
   if (result.kind !== 'ok') return;
   const { name, role } = result.response;
   if (role !== null && role !== 'manager' && role !== 'admin')
@@ -63,8 +67,8 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
 }
 
 /**
- * Rejects with quorumAtRisk unless the cluster has a leader. A cluster without one may need the
- * data that a rejoin moves aside, and cannot admit a new server.
+ * Rejects with quorumAtRisk unless the cluster has a leader. A leaderless cluster may need the data
+ * that a rejoin moves aside, and cannot admit a new server.
  */
 export async function requireLeader(
   transport: Transport,

@@ -44,7 +44,10 @@ export interface KeyringSource {
   readonly stop: Promise<unknown>;
 }
 
-/** The stored keyring, or null if a token can obtain one. Throws ConfigError with neither. */
+/**
+ * Returns the stored keyring, or null if there is none but the token can obtain a certificate.
+ * Throws ConfigError if there is neither a keyring nor such a token.
+ */
 export function requireKeyring(
   directory: string,
   token: KeyringSource['token'],
@@ -61,16 +64,21 @@ export function requireKeyring(
 const MAX_ALIASES = 10;
 const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
 
-/** Null without TLS. A manager that cannot sign its own certificate waits for another to do so. */
+/**
+ * Returns null without TLS. If this manager cannot sign its own certificate, it waits until another
+ * manager signs the certificate.
+ */
 export async function openKeyring(
   config: ManagerConfig,
   { token, joinSecret, addresses, clock, random, logger, stop }: KeyringSource,
 ): Promise<Keyring | null> {
   if (config.tls !== true) return null;
+
   const { directory, clusterId, serverId, listen, at } = config;
   // The log, the state and the snapshots contain the CA's private key.
   chmodSync(directory, 0o700);
   const stored = requireKeyring(directory, token);
+
   const aliases = (config.allowHosts ?? [])
     .filter((host) => HOST_NAME.test(host))
     .slice(0, MAX_ALIASES);
@@ -87,10 +95,12 @@ export async function openKeyring(
   ]
     .map((host) => host.replace(/^\[|\]$/g, ''))
     .filter((host) => host !== '0.0.0.0' && host !== '::');
+
   let stopped = false;
   void stop.then(() => {
     stopped = true;
   });
+
   const options = {
     directory,
     holder: { clusterId, kind: 'manager', name: String(serverId), token: '' },
@@ -110,6 +120,7 @@ export async function openKeyring(
           trust: local.hasCertificate ? local.trust : createTrust(joinToken),
           ...(joinToken === undefined ? {} : { token: joinToken }),
         });
+
         try {
           for (;;) {
             let reason = 'no other manager is known';
@@ -129,11 +140,13 @@ export async function openKeyring(
                 { timeoutMs: REQUEST_TIMEOUT_MS },
               );
               if (result.kind === 'ok') return result.response;
+
               const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
               if (rejection !== undefined && isPermanent(rejection.code))
                 permanentError = rejection;
               reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
             }
+
             if (permanentError !== null)
               throw new QuorateError(permanentError.code, permanentError.detail);
             if (stopped || local.hasCertificate) throw new Error(reason);
@@ -147,6 +160,7 @@ export async function openKeyring(
     },
     stored ?? { cas: [], own: null },
   );
+
   await keyring.start();
   return keyring;
 }
@@ -166,19 +180,24 @@ export interface KeyringSyncOptions {
   readonly logger: Logger;
 }
 
-/** Syncs CAs between state and keyring, and audits own certificates. Returns a stop function. */
+/**
+ * Keeps the CAs in the state and in the keyring in sync, and records this manager's certificates in
+ * the audit log. Returns a function that stops this.
+ */
 export function syncCas(
   keyring: Keyring,
   { replica, record, clock, logger }: KeyringSyncOptions,
 ): () => void {
   let timer: Timer | null = null;
   let closed = false;
+
   const sync = async (): Promise<void> => {
     const { cas } = replica.state.access;
     const [first] = keyring.cas;
     if (cas.length > 0) await keyring.updateCas(cas);
     else if (replica.leadership !== null && first !== undefined && first.key !== '')
       await replica.propose([{ type: 'addCa', ca: first, after: null }], 4096);
+
     // This fails during every election, and the next pass tries again.
     await keyring
       .audit(record)
@@ -186,6 +205,7 @@ export function syncCas(
         logger.log('debug', `a certificate is not in the audit log yet: ${error.message}`),
       );
   };
+
   const next = (): void => {
     if (closed) return;
     timer = atNextPeriod(clock, SYNC_MS, () => {
@@ -199,6 +219,7 @@ export function syncCas(
         .finally(next);
     });
   };
+
   next();
   return () => {
     closed = true;

@@ -83,19 +83,21 @@ export async function requireNoQuorum(
       ...(await probe(entry.api, QUORUM_TIMEOUT_MS)),
     })),
   );
+
   const running = all.filter((manager) => manager.clusterId === clusterId);
   if (
     !running.some(({ hasLeader }) => hasLeader) &&
     running.filter(({ id }) => voters.includes(id)).length < majority(voters.length)
   )
     return;
+
   throw new ClusterRunningError(
     `cluster ${clusterId} still has a quorum, and responds at ${running.map(({ name, api }) => `${name} (${api})`).join(', ')}. Nothing was changed. ` +
       'To replace it, stop its managers first. For a drill, use quorate restore without --take-over',
   );
 }
 
-/** The cluster from whose backup an independent one was restored. */
+/** The cluster from whose backup an independent copy was restored. */
 export interface RestoreOrigin {
   readonly clusterId: string;
   readonly restoredClusterId: string;
@@ -109,9 +111,12 @@ export function writeOrigin(directory: string, origin: RestoreOrigin | null): vo
 }
 
 /**
- * Adapts the flags of a live manager to the directory of an independent restore: replaces live
- * addresses by those it listens on, removes them from `hints`, and moves its backups out of the
- * live series. Changes nothing for other directories. Rejects with ConfigError if no address is
+ * Suppose that an operator restores an independent copy of a cluster, and starts the copy with the
+ * flags of a manager of the live cluster. This function keeps the two clusters apart. The copy
+ * advertises the addresses on which it listens instead of the live addresses, drops the live
+ * addresses from `hints`, and writes its backups apart from the live cluster's backups.
+ *
+ * Changes nothing unless the directory holds such a copy. Rejects with ConfigError if no address is
  * left to advertise.
  */
 export async function isolateFromOrigin(
@@ -121,6 +126,7 @@ export async function isolateFromOrigin(
 ): Promise<{ readonly settings: ManagerSettings; readonly hints: readonly string[] }> {
   const origin = readSecret<RestoreOrigin>(settings.directory, ORIGIN_FILE);
   if (origin === null) return { settings, hints };
+
   const isLive = (address: string): boolean =>
     origin.addresses.map(withoutScheme).includes(withoutScheme(address));
   const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {
@@ -132,6 +138,7 @@ export async function isolateFromOrigin(
     logger.log('warn', `${reason}: this manager advertises ${formatEndpoint(listen)} instead`);
     return address.replace(withoutScheme(address), formatEndpoint(listen));
   };
+
   let isolated: ManagerSettings = {
     ...settings,
     at: {
@@ -139,6 +146,7 @@ export async function isolateFromOrigin(
       peer: await ownAddress('peer', '--advertise-peer'),
     },
   };
+
   const { backups } = settings;
   if (
     backups !== undefined &&
@@ -153,6 +161,7 @@ export async function isolateFromOrigin(
     );
     isolated = { ...isolated, backups: { ...backups, directory } };
   }
+
   return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
 }
 

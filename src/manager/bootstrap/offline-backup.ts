@@ -7,9 +7,9 @@ import { readUnapplied, replayLog } from './replay.js';
 import { openStopped } from './stopped.js';
 
 /**
- * Writes a backup of a stopped manager: its state with its log applied, up to the first entry that
- * fails. The directory keeps its content. Returns the size of the file, and sentences that say what
- * it lacks. Rejects like `openStopped` and `saveBackup`.
+ * Writes a backup of a stopped manager. The backup holds the stored state with the log applied, up
+ * to the first entry that fails. The directory keeps its content. Returns the size of the file, and
+ * warnings about what the backup lacks. Rejects like `openStopped` and `saveBackup`.
  */
 export async function backUpStopped(
   directory: string,
@@ -22,6 +22,7 @@ export async function backUpStopped(
     const { clusterId } = storage.recovered.identity;
     const source = { clusterId, name: self.name, clock: systemClock, version: packageVersion() };
     const content = await packStorage(storage, source, { overlay: { changes, applied } });
+
     const { rejection, divergence } = new PeerStore(directory);
     const warnings: string[] = [];
     if (failure !== null)
@@ -32,6 +33,7 @@ export async function backUpStopped(
       warnings.push(
         `${directory} was rejected as an old copy, or its state has diverged: prefer a backup of another manager`,
       );
+
     return { bytes: await saveBackup(file, content, onProgress), warnings };
   } finally {
     await storage.close();

@@ -13,7 +13,7 @@ export function requireOwner(directory: string): void {
 
 /**
  * Throws a ConfigError if root is about to prepare another user's directory for a manager that is
- * started later. It passes if a manager of root has been there before.
+ * started later. The check passes if a manager has run as root in that directory before.
  */
 export function requireOwnerOfEmpty(directory: string): void {
   if (process.geteuid?.() !== 0) return;
@@ -34,7 +34,7 @@ function findOwner(path: string): number | null {
   try {
     return statSync(path).uid;
   } catch {
-    // It does not exist, or opening it will report the problem.
+    // Either the path does not exist, or opening it later will report the problem.
     return null;
   }
 }

@@ -39,17 +39,23 @@ export async function prepareDirectory(path: string, intent: BootstrapIntent): P
   return directory;
 }
 
-/** Removes the CA and the first token of a cluster that was never created, because one existed. */
+/**
+ * Removes the CA and the first token that `quorate init` left behind, if the new cluster was
+ * refused because another cluster already existed.
+ */
 async function discardRefusedInit(directory: string): Promise<void> {
   if (!existsSync(directory) || (await readIdentity(directory)) !== null) return;
   if (readIntent(directory)?.existing === undefined) return;
   requireOwnerOfEmpty(directory);
-  // The refusal goes last, so that it still holds if this is interrupted.
+  // The file that records the refusal is removed last, so the refusal survives an interruption.
   await fsp.rm(join(directory, KEYS), { recursive: true, force: true });
   await fsp.rm(join(directory, JOINING));
 }
 
-/** Creates it if needed and returns its absolute path. ConfigError or StorageError if in use. */
+/**
+ * Creates the directory if needed, and returns its absolute path. Rejects with ConfigError or
+ * StorageError if the directory is in use.
+ */
 export async function ensureEmptyDirectory(path: string): Promise<string> {
   const directory = resolve(path);
   const identity = await readIdentity(directory);
@@ -61,6 +67,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
     throw new ConfigError(
       `${directory} was prepared before: start its manager, or remove ${JOINING} and ${KEYS} in it to start over`,
     );
+
   await createDirectory(directory).catch((error: unknown) => {
     throw openFailed(directory, error);
   });
@@ -75,8 +82,8 @@ const UNREADABLE: Partial<Record<StorageError['code'], string>> = {
 };
 
 /**
- * Moves a server's data and keys to a subfolder. Returns it, or null without data. The worker and
- * the volumes of an agent stay in place.
+ * Moves a server's data and keys to a subfolder. Returns the subfolder's path, or null if there is
+ * no data. The worker and the volumes of an agent stay in place.
  */
 export async function retireDirectory(path: string): Promise<string | null> {
   const directory = resolve(path);
@@ -88,11 +95,13 @@ export async function retireDirectory(path: string): Promise<string | null> {
     return { serverId: `${reason}-${randomString(systemRandom, 6)}` };
   });
   if (identity === null) return null;
+
   await requireUnlocked(directory);
   let retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
   // Each restore of one backup gets the same server id.
   if (existsSync(retiredPath)) retiredPath += `-${randomString(systemRandom, 6)}`;
   await fsp.mkdir(retiredPath);
+
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );

@@ -28,9 +28,11 @@ export interface Survivor {
   /** Base URL of its API. */
   readonly api: string;
   readonly timeline: string;
-  /** The last entry in its log. Later ones are lost. */
+  /** The last entry in the survivor's log. Later entries are lost. */
   readonly lastIndex: LogIndex;
-  /** The last entry that the counts include: `lastIndex`, unless a later one fails. */
+  /**
+   * The last entry that the counts include. This is `lastIndex`, unless an entry fails to apply.
+   */
   readonly countedIndex: number;
   /** The numbers of unfinished tasks, finished tasks and nodes. */
   readonly tasks: number;
@@ -43,7 +45,7 @@ export interface Survivor {
   /** Set if its state differed from that of a majority. */
   readonly divergence: Divergence | null;
   readonly voided: readonly ListedCommand[];
-  /** The commands after a voided one that are rejected, in whole or in part. */
+  /** The commands that follow a voided command and are rejected, in whole or in part. */
   readonly rejected: readonly RejectedCommand[];
   /** The tasks whose attempts began after a voided command, and therefore end. */
   readonly released: readonly string[];
@@ -90,6 +92,7 @@ export class Recovery {
     try {
       const { identity, lastIndex, applied } = storage.recovered;
       await requireNoQuorum(identity.clusterId, configuration);
+
       const original = await readUnapplied(storage);
       const { entries, voided } = voidCommands(original, applied.index, toVoid);
       const replay = await replayLog(storage, entries);
@@ -99,6 +102,7 @@ export class Recovery {
         voided[0] === undefined || failure !== null
           ? null
           : { original, rewritten: entries, ...(await findEffects(storage, entries, voided[0])) };
+
       const { rejection, divergence } = new PeerStore(directory);
       const survivor: Survivor = {
         clusterId: identity.clusterId,
@@ -124,7 +128,7 @@ export class Recovery {
     }
   }
 
-  /** The subdirectory in which `begin` keeps a copy of the data; null if it voids nothing. */
+  /** The subdirectory in which `begin` keeps a copy of the data; null if no command is voided. */
   get backup(): string | null {
     return this.#plan && join(this.#directory, `${RETIRED}timeline-${this.survivor.timeline}`);
   }

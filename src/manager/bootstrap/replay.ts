@@ -41,7 +41,7 @@ export interface AppliedEntry {
 /** The first entry that cannot be applied, or after which the state cannot be encoded. */
 export interface ReplayFailure {
   readonly index: LogIndex;
-  /** The command that causes it, counted from 1. Null if the entry fails without its commands. */
+  /** The failing command's position, from 1. Null if the entry fails even without its commands. */
   readonly position: number | null;
   readonly error: FatalError;
 }
@@ -70,6 +70,7 @@ export async function replayLog(
   const whole = await tryReplay(storage, entries);
   if (!(whole instanceof FatalError)) return { ...whole, failure: null };
   if (entries.length === 0) throw whole;
+
   // A record is encoded long after the command that changed it, so only a search finds the command.
   const found = await bisect(entries.length, whole, (count) =>
     tryReplay(storage, entries.slice(0, count)),
@@ -93,6 +94,7 @@ async function findCommand(
     });
   if ((await withFirst(0)) instanceof FatalError)
     return { index, position: null, error: entryError };
+
   const { commands } = readBatch(entry);
   const { count: position, error } = await bisect(commands.length, entryError, withFirst);
   const command = formatCommand(index, commands, position);
@@ -140,6 +142,7 @@ export async function replay(
 ): Promise<Replay> {
   const lookup = (key: string) => storage.getState(key);
   const state = await restoreState(storage, createState(KEEP_EVENTS, lookup));
+
   let { applied } = storage.recovered;
   for (const entry of entries) {
     const { index, term, kind, data } = entry;
@@ -147,12 +150,14 @@ export async function replay(
       kind === 'configuration' ? decodeConfiguration(data) : applied.configuration;
     applied = { index, term, configuration };
     if (kind !== 'command') continue;
+
     const batch = edit(readBatch(entry), index);
     const epochBefore = state.epoch;
     const { outcomes } = applyEntry(state, index, batch, lookup);
     requireSupportedVersion(state, VERSIONS);
     onApplied?.({ index, commands: batch.commands, outcomes, epochBefore });
   }
+
   try {
     return { state, applied, changes: takeChanges(state).changes };
   } catch (error) {

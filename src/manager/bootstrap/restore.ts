@@ -56,7 +56,7 @@ export function decryptCas(
   return cas && openBox(cas, recoveryKey);
 }
 
-/** The same for the values of its secrets. */
+/** Like `decryptCas`, but for the values of the backup's secrets. */
 export const decryptSecrets = (
   { secrets = null }: BackupHeader,
   recoveryKey: string,
@@ -85,7 +85,10 @@ export function readStoredCas(
 export interface RestoreOptions {
   /** Must be empty or missing, unless `onReplaced` is given. */
   readonly directory: string;
-  /** If given, the data of a stopped manager is first moved to a subfolder, which this receives. */
+  /**
+   * If given, the data of a stopped manager in the directory is first moved to a subfolder, and
+   * this function is called with the subfolder's path.
+   */
   readonly onReplaced?: (retiredPath: string) => void;
   /** The name of the restored cluster's only manager. */
   readonly name: string;
@@ -127,6 +130,7 @@ export async function restore(
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
+
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
 
@@ -159,6 +163,7 @@ export async function restore(
     },
     state,
   );
+
   return { directory, clusterId, timeline, ...findings };
 }
 
@@ -290,7 +295,7 @@ function countAtMostOnce(counts: AtMostOnceCounts, pack: Uint8Array): void {
     counts[status.state === 'pending' ? 'pending' : 'running']++;
 }
 
-/** Uses addresses at which nothing listens. The manager reports its own when it first starts. */
+/** Uses addresses at which nothing listens. The manager reports its real addresses at its start. */
 function createPlaceholderEntry(
   id: ServerId,
   name: string,

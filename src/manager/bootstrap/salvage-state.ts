@@ -34,7 +34,7 @@ export interface SalvagedState extends Reconciliation {
   readonly hasRevokedTokens: boolean;
 }
 
-/** The stored state, as far as it can be read or made again from the log. */
+/** The stored state, as far as it can be read or rebuilt from the log. */
 interface Merged {
   readonly records: Records;
   readonly appliedIndex: number;
@@ -51,6 +51,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const reconciled = merged.needsReconciling
     ? reconcile(records, revision(appliedIndex))
     : { losses: [], returned: [], findings: [] };
+
   const lastIndex = Math.max(remains.lastIndex, appliedIndex);
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
   const { state, changes, failure } = await replayLog(
@@ -58,6 +59,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
     entries,
   );
   records.write(changes);
+
   const lostCommands = [
     ...gaps.map(([from, to]) => `the commands of log entries ${from} to ${to} are lost`),
     ...(failure === null
@@ -65,6 +67,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
       : [`the log from entry ${failure.index} on is lost, because ${failure.error.message}`]),
     ...(remains.hasUnknownEnd ? [`log entries after ${lastIndex} may be lost`] : []),
   ];
+
   const hasRevokedTokens = !merged.hasExactAccess || lostCommands.length > 0;
   const access = records.get(ACCESS_KEY);
   if (hasRevokedTokens && access !== undefined)
@@ -72,6 +75,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   // The owner of a node's name has a valid certificate, even without a token.
   if (hasRevokedTokens || (!merged.isExact && remains.hasLostRecords(NODE_OWNERS.range)))
     for (const key of records.keys(NODE_OWNERS.range)) records.set(key, null);
+
   return {
     records,
     state,
@@ -107,15 +111,18 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
       hasExactAccess: true,
       findings,
     };
+
   const records = new Records(remains.records);
   const meta = records.get(META_KEY);
   let appliedIndex = Math.max(
     remains.head?.applied.index ?? 0,
     meta === undefined ? 0 : decodeMeta(meta).revision,
   );
-  // With neither, the log cannot be applied, because the records may include any part of it.
+  // If neither the head nor the meta record has survived, we cannot tell which log entries the
+  // records already include, so those entries must not be applied again.
   if (appliedIndex === 0 && records.readers.size > 0)
     appliedIndex = batches[0]?.head.applied.index ?? remains.lastIndex;
+
   let sequence = remains.head?.sequence ?? 0;
   let hasExactAccess = !remains.hasLostRecords({ gte: ACCESS_KEY, lt: `${ACCESS_KEY}\0` });
   for (const { head, changes } of batches) {
@@ -130,6 +137,7 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
     ({ sequence } = head);
     appliedIndex = index;
   }
+
   const hasAllWrites = findings.length === 0;
   return {
     records,
@@ -167,14 +175,15 @@ async function redoWrites(
   after: number,
   to: number,
 ): Promise<number> {
-  // After a gap, tasks would get other numbers than they have in the later records.
+  // Stop at the first gap. Beyond it, tasks would be numbered differently than in later records.
   const end = (findGaps(remains, after, to)[0]?.[0] ?? to + 1) - 1;
   try {
     const { changes } = await replay(
       toStoredState(records, after),
       readEntries(remains, after, end).entries,
     );
-    // Packs of events would not continue in the later ones.
+
+    // Leave out events, because the rebuilt packs would not line up with the later, stored packs.
     const isEvents = (key: string) =>
       key === EVENT_LOG_KEY ||
       key.startsWith(ALL_EVENTS_PREFIX) ||

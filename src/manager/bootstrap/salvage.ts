@@ -51,6 +51,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
       `${directory} has no database: give the data directory of a stopped manager, or restore a backup`,
     );
   await probeLock(directory);
+
   const remains = readRemains(directory);
   const { identity } = remains;
   const stored = (remains.batches.at(-1) ?? remains).head?.applied;
@@ -63,6 +64,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
     throw new ConfigError(
       `nothing readable in ${directory} says which manager it is: restore a backup`,
     );
+
   const { clusterId } = identity;
   const voters = book.managers.filter(({ votes }) => votes).map(({ id }) => id);
   const configuration = { ...plainConfiguration(voters), book: text };
@@ -71,7 +73,8 @@ export async function openSalvage(directory: string): Promise<Salvage> {
   const { records, state, ...summary } = await salvageState(remains);
   const { counts, access, version } = state;
   const meta = { index: logIndex(summary.lastIndex), term: term(remains.term), configuration };
-  // The keyring has a second copy of the CAs, which counts if the state's may be outdated.
+
+  // The keyring has a second copy of the CAs. Prefer that copy if the state may be outdated.
   const copies = [access.cas, readKeyring(directory)?.cas ?? []];
   const cas =
     (summary.hasRevokedTokens ? copies.reverse() : copies).find((copy) => copy.at(-1)?.key) ?? null;
@@ -79,6 +82,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
   const record = records.get(ACCESS_KEY);
   if (record !== undefined)
     records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(record), cas: [] }));
+
   return {
     report: {
       clusterId,

@@ -27,16 +27,18 @@ export async function openStopped(
     throw new ConfigError(
       `${directory} belongs to no cluster: give the data directory of a stopped manager`,
     );
+
   const { clusterId, serverId } = identity;
   const storage = await openLevelStorage({
     directory,
     clusterId,
     serverId,
-    // No peer will repair it, so a damaged database must be rejected instead of moved aside.
+    // No peer will repair a damaged database, so it must be rejected instead of moved aside.
     bootstrap: plainConfiguration([serverId]),
     maxTailBytes: 0,
     randomIncarnation: () => 'none',
   });
+
   const inspected = inspectRecoverable(storage);
   if (!('error' in inspected)) return { storage, ...inspected };
   await storage.close();
@@ -59,6 +61,7 @@ export async function copyStopped(
   const { clusterId, serverId, incarnation } = identity;
   const remove = (): Promise<void> => fsp.rm(target, { recursive: true, force: true });
   await remove();
+
   // The files of an open database change, so it is copied record by record.
   const snapshot = await storage.openSnapshot();
   try {
@@ -83,6 +86,7 @@ export async function copyStopped(
         }),
       },
     );
+
     for (const name of await fsp.readdir(directory))
       if ([KEYS, PEERS, START].includes(name))
         await copyDurably(join(directory, name), join(target, name));

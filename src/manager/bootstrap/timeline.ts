@@ -63,12 +63,13 @@ export function createCheckpoint(
 }
 
 /**
- * Begins a new timeline, in which this manager is the only one: appends a configuration with it
- * alone, in a new term. No command is lost. Nothing else may write to the storage while it is
- * open. The caller must save the returned address book.
+ * Begins a new timeline, in which this manager is the only member. To do so, it appends a
+ * configuration with only this manager, in a new term. No command is lost. Nothing else may write
+ * to the storage while it is open. The caller must save the returned address book.
  *
  * In the same write, `rewritten` replaces the end of the log, entry for entry. That is safe only
- * here, because no manager of the old timeline can join the new one. `commands` are its first.
+ * here, because no manager of the old timeline can join the new timeline. `commands` are the first
+ * commands of the new timeline.
  *
  * The same write also stores `checkpoint`, and deletes the entries that the checkpoint includes. A
  * manager that joins must receive the new counters in a snapshot, because no entry contains them.
@@ -99,6 +100,7 @@ export async function beginTimeline(
     minVoters: 0,
     managers: [{ ...self, votes: true, replaces: 0 }],
   });
+
   const newTerm = term(hardState.term + 1);
   const entries = createTimelineEntries(
     { after: lastIndex, term: newTerm, self: self.id, book },

@@ -18,7 +18,7 @@ export interface CommandRef {
 }
 
 export interface ListedCommand extends CommandRef {
-  /** Its type and the id of what it concerns, such as `submit t1`. */
+  /** The command's type and the id of its subject, such as `submit t1`. */
   readonly command: string;
 }
 
@@ -30,7 +30,7 @@ export interface RejectedCommand extends ListedCommand {
 /** What follows from the voided commands. */
 export interface VoidEffects {
   readonly rejected: readonly RejectedCommand[];
-  /** Commands that end the attempts which began since. They belong in the new timeline. */
+  /** Commands for the new timeline that end the attempts which began after a voided command. */
   readonly releases: readonly Extract<Command, { type: 'report' }>[];
 }
 
@@ -55,6 +55,7 @@ export function voidCommands(
         `the stored state includes all entries up to ${appliedIndex}. Try the disk of another manager`,
       );
     if (voided.some((other) => other.index === index && other.position === position)) continue;
+
     const offset = index - appliedIndex - 1;
     const entry = result[offset];
     if (entry?.kind !== 'command') throw invalid(`this log has no entry ${index} with commands`);
@@ -63,6 +64,7 @@ export function voidCommands(
     if (target === undefined) throw invalid(`the entry's last command is ${commands.length}`);
     if (target.type === 'beginTimeline')
       throw invalid('it begins a timeline, and without it epochs would be used twice');
+
     const command = describeCommand(target);
     const note: Command = {
       type: 'note',
@@ -100,6 +102,7 @@ export async function findEffects(
       }
     },
   });
+
   return { rejected, releases: releaseAttemptsAfter(state, lastSafeEpoch) };
 }
 
@@ -129,7 +132,7 @@ function releaseAttemptsAfter({ nodes }: ClusterState, epoch: number): VoidEffec
           epoch: task.status.epoch,
           state: 'released',
           result: RELEASED,
-          // It may be running, so an exclusive task waits until its lease has run out.
+          // The attempt may be running, so an exclusive task waits until its lease has run out.
           lease: 'held',
         }),
       );

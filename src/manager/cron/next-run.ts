@@ -57,17 +57,20 @@ export function nextRun(pattern: string, timeZone: string, afterMs: number): num
 function find(pattern: string, timeZone: string, afterMs: number): number | null {
   const { fixed, wallClock } = patterns.get(pattern, () => parsePattern(pattern));
   let current = periodAt(timeZone, afterMs);
+
   // croner computes wall-clock times as if they were UTC. Within a period, the actual time is that
   // minus the zone's offset.
   let from = afterMs + current.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
   if (fixed && current.since !== null)
     from = Math.max(from, current.since.at + current.since.offsetMs - 1);
+
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
     const { until, offsetMs } = current;
     if (wall - offsetMs < until) return wall - offsetMs;
+
     current = periodAt(timeZone, until);
     const set = until + current.offsetMs;
     // The clock skips this time.
@@ -78,7 +81,7 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
 
 /**
  * Throws TriggerError for a numeric weekday beside a `?`, which is how Quartz and AWS write every
- * pattern with weekdays. It is only for new patterns, so that stored ones keep running.
+ * pattern with weekdays. Only new patterns are checked, so that stored schedules keep running.
  */
 export function refuseAmbiguousWeekday(pattern: string): void {
   const [day, , weekday = ''] = pattern.trim().split(/\s+/).slice(-3);
@@ -111,12 +114,14 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
       'cron',
       `${JSON.stringify(pattern)} is not supported; use one of ${[...MACROS.keys()].join(', ')}, or @every with a duration`,
     );
+
   const fields = text.replace(FULL_NAME, (name) => name.slice(0, 3)).split(/\s+/);
   if (fields.length !== 5 && fields.length !== 6)
     throw new TriggerError(
       'cron',
       `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week; or six, with the second first`,
     );
+
   const [minute = '', hour = '', day = '', month, weekday = ''] = fields.slice(-5);
   // Read with seconds first, AWS's daily `0 12 * * ? *` would run every hour.
   if (fields.length === 6 && (month === '?' || hour === '?'))
@@ -124,6 +129,7 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
       'cron',
       `${JSON.stringify(pattern)} seems to end with a year, but six fields begin with the second: leave out the year, and name the days of the week (MON)`,
     );
+
   // In the time of day, `0/5` means the same as a star with that step.
   const followsClock = [minute, hour].some((field) => /^([*?]|0?\/)/.test(field));
   const domAndDow = [day, weekday].some((field) => /^[*?]/.test(field));
@@ -146,7 +152,7 @@ function periodAt(timeZone: string, at: number): Period {
   if (found === undefined) {
     found = readPeriod(timeZone, at);
     existing.push(found);
-    // Few are needed: the current one, and those of the next runs.
+    // Few periods are needed: the current period, and the periods of the next runs.
     if (existing.length > MAX_CACHED_PERIODS) existing.shift();
   }
   return found;
@@ -163,6 +169,7 @@ function readPeriod(timeZone: string, at: number): Period {
       `${JSON.stringify(timeZone)} is not a time zone that this manager knows; use a name such as Europe/Berlin or UTC`,
     );
   }
+
   const offsetAt = (time: Temporal.ZonedDateTime): number => time.offsetNanoseconds / 1e6;
   const since = current.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
   const until = current.getTimeZoneTransition('next');

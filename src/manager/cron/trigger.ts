@@ -43,6 +43,7 @@ export function getDueOccurrences(
   if (dueAt === null || dueAt > at) return { runs: [], missedRuns: 0, nextDueAt: dueAt };
   // The only run of a `once` trigger is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [trigger.at], missedRuns: 0, nextDueAt: null };
+
   const oldest: number[] = [];
   const runsAll = catchUp === 'all' && !paused;
   const max = runsAll || trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
@@ -51,6 +52,7 @@ export function getDueOccurrences(
     oldest.push(nextDueAt);
     nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt);
   }
+
   // Further missed runs stay due.
   if (runsAll) return { runs: oldest, missedRuns: 0, nextDueAt };
   let latest = oldest.at(-1) as number;
@@ -58,6 +60,7 @@ export function getDueOccurrences(
     latest = findLatest(trigger, nextDueAt, at);
     nextDueAt = nextOccurrence(trigger, latest, dueAt);
   }
+
   const count =
     trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
   const isRecent = !startWithin || at - latest <= startWithin;

@@ -58,7 +58,7 @@ export const CERTIFICATE_TTL_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
 
-/** `previous` cross-signs the new CA, so that peers that know only the old one trust it. */
+/** `previous` cross-signs the new CA, so that peers that know only the old CA trust the new CA. */
 export function createCa(
   random: Random,
   clusterId: string,
@@ -88,6 +88,7 @@ export function createCa(
         ),
       ],
     );
+
   return {
     certificate: signedBy(privateKey),
     crossSigned: previous === null ? null : signedBy(createPrivateKey(previous.key)),
@@ -109,6 +110,7 @@ export function issueCertificate(
   const { holder, publicKey, hosts, nowMs } = request;
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
+
   const names = [
     new GeneralName({ uniformResourceIdentifier: formatCertificateSubject(holder) }),
     ...hosts.map(
@@ -120,6 +122,7 @@ export function issueCertificate(
         ),
     ),
   ];
+
   const issuer = formatCaName(holder.clusterId);
   const signer = createPrivateKey(ca.key);
   return signCertificate(
@@ -193,6 +196,7 @@ function signCertificate(
       ),
     ]),
   });
+
   const signatureValue = toArrayBuffer(
     sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer),
   );

@@ -135,6 +135,7 @@ export class Keyring {
   get #needsRenewal(): boolean {
     const { own, cas } = this.#stored;
     if (own === null) return true;
+
     const certificate = new X509Certificate(own.certificate);
     const newest = cas.at(-1);
     if (
@@ -143,6 +144,7 @@ export class Keyring {
     )
       return true;
     if (!this.#options.hosts.every((host) => isValidFor(certificate, host))) return true;
+
     const nowMs = this.#options.clock.wallMs();
     return (
       nowMs < Date.parse(certificate.validFrom) ||
@@ -157,6 +159,7 @@ export class Keyring {
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
+
     const ca = this.#stored.cas.at(-1);
     if (ca !== undefined && ca.key !== '') {
       const certificate = issueCertificate(random, ca, {
@@ -181,6 +184,7 @@ export class Keyring {
         own: { key: pair.privateKey, certificate, chain },
       });
     }
+
     logger.log('info', 'the certificate of this manager was renewed', {
       until: new X509Certificate(this.#stored.own?.certificate ?? '').validTo,
     });

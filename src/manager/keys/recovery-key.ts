@@ -65,6 +65,7 @@ export function decrypt(text: string, { ephemeral, box }: EncryptedBox): string 
       sender,
       createPublicKey(privateKey),
     );
+
     const bytes = Buffer.from(box, 'base64');
     const decipher = createDecipheriv(CIPHER, key, nonce, { authTagLength: TAG_BYTES });
     decipher.setAuthTag(bytes.subarray(-TAG_BYTES));

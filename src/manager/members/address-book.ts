@@ -26,11 +26,11 @@ export interface ManagerEntry {
   /** Base URL of its API, such as http://10.0.0.1:7101 */
   readonly api: string;
   readonly labels: { readonly [label: string]: string };
-  /** False if an operator wants it to stay a learner. */
+  /** False if an operator wants this manager to stay a learner. */
   readonly votes: boolean;
   /** Identifies its disk in repeated join requests. Empty until the manager has joined. */
   readonly key: string;
-  /** The server whose name and vote it takes over, until that server is removed; else 0. */
+  /** The server whose name and vote this manager takes over, until that is removed; otherwise 0. */
   readonly replaces: ServerId | 0;
 }
 

@@ -25,9 +25,9 @@ export interface Addresses {
 }
 
 /**
- * The managers as this one knows them: the newest committed address book, from its own log or from
- * another manager, and newer addresses that managers reported themselves. Used only to reach them;
- * the Raft core knows who votes.
+ * What this manager knows about all managers: the newest committed address book, which comes from
+ * its own log or from another manager, and any newer addresses that managers have reported
+ * themselves. This is used only to reach the managers. The Raft core knows who votes.
  */
 export class Members {
   #known: KnownBook;
@@ -94,8 +94,9 @@ export class Members {
   }
 
   /**
-   * Takes the book of a configuration that was committed here. It also replaces a book with a
-   * higher index that contradicts it, because a peer can claim any index.
+   * Adopts the address book of a configuration that was committed here. This book even replaces a
+   * known book with a higher index if the two contradict each other, because a peer can claim any
+   * index.
    */
   learnCommitted(index: LogIndex, { book }: Configuration): void {
     if (book === '') return;
@@ -114,6 +115,7 @@ export class Members {
 
   #replace(known: KnownBook): void {
     if (known.text === this.#known.text) return;
+
     this.#known = known;
     this.#book = parseAddressBook({ book: known.text });
     for (const [id, addresses] of this.#moved) {
@@ -121,6 +123,7 @@ export class Members {
       if (entry === null || (entry.peer === addresses.peer && entry.api === addresses.api))
         this.#moved.delete(id);
     }
+
     this.#save(known);
     for (const listener of this.#listeners) listener();
   }

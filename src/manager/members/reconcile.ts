@@ -11,14 +11,15 @@ import {
 export const MAX_VOTERS = 5;
 
 export interface Reachability {
-  /** Whether the leader is connected to it. True for the leader itself. */
+  /** Whether the leader is connected to this server. True for the leader itself. */
   isReachable(server: ServerId): boolean;
 }
 
 /**
- * Returns the membership that the cluster should have, or null if it has it. Pure, so a new leader
- * comes to the same result. The Raft core carries it out: new voters are learners until they have
- * caught up, then one joint change makes them voters (raft/change.ts).
+ * Returns the membership that the cluster should have, or null if nothing needs to change. The
+ * function is pure, so a new leader comes to the same result. The Raft core carries out the change:
+ * new voters are learners until they have caught up, and then one joint change makes them voters
+ * (raft/change.ts).
  *
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
  * 2. The number of voters stays odd: the second manager is a learner until there is a third.
@@ -30,6 +31,7 @@ export function reconcile(
   if (configuration.outgoing !== null) return null;
   const book = parseAddressBook(configuration);
   if (book.managers.length === 0) return null;
+
   const voters = withNewVoters(
     book,
     withReplacements(configuration, book, reachability),
@@ -69,6 +71,7 @@ function withNewVoters(
         reachability.isReachable(entry.id),
     )
     .sort((a, b) => a.id - b.id);
+
   for (;;) {
     const missing = result.length % 2 === 0 ? 1 : 2;
     const more = candidates.slice(0, missing).map(({ id }) => id);

@@ -20,12 +20,15 @@ export type MemberChangeRequest<Health = PeerHealth> = (
 export interface PeerHealth extends Reachability {
   /** Milliseconds since this server was last connected to the leader; 0 while it is connected. */
   silentMs(server: ServerId): number;
-  /** Milliseconds since it connected; 0 while it is not connected. */
+  /** Milliseconds since this server connected; 0 while it is not connected. */
   connectedMs(server: ServerId): number;
 }
 
 export interface ProbedHealth extends PeerHealth {
-  /** Whether it can vote, and has just synced and applied a new entry (replica/readiness.ts). */
+  /**
+   * Whether the server can vote, and has just synced and applied a new entry
+   * (replica/readiness.ts).
+   */
   isCaughtUp(server: ServerId): boolean;
 }
 
@@ -78,6 +81,7 @@ export const join =
     const book = parseAddressBook(configuration);
     const existing = book.managers.find((entry) => hasJoined(entry) && entry.key === request.key);
     if (existing !== undefined) return { code: 'done', manager: existing };
+
     const holder = findManagerByName(book, request.name);
     const conflicting = book.managers.find(
       (entry) => entry !== holder && (entry.peer === request.peer || entry.api === request.api),
@@ -96,6 +100,7 @@ export const join =
       const rejection = checkReplace(configuration, book, holder, health, replaceAfterMs);
       if (rejection !== null) return rejection;
     }
+
     const expected = holder !== null && !hasJoined(holder);
     const id = expected ? holder.id : book.nextId;
     const manager: ManagerEntry = {
@@ -106,6 +111,7 @@ export const join =
     };
     const managers = [...book.managers.filter((entry) => !(expected && entry === holder)), manager];
     const voters = (configuration.next ?? configuration).voters;
+
     return {
       code: 'target',
       manager,
@@ -130,6 +136,7 @@ function checkReplace(
       'nameConflict',
       `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one permanently first`,
     );
+
   const other = book.managers.find((entry) => entry.replaces !== 0);
   if (other !== undefined && other.name !== name)
     return rejected(
@@ -137,6 +144,7 @@ function checkReplace(
       `the disk of ${other.name} is being replaced; ${name} must wait until that is done`,
       true,
     );
+
   if (silentMs < replaceAfterMs) {
     return rejected(
       'nameConflict',
@@ -144,6 +152,7 @@ function checkReplace(
       true,
     );
   }
+
   const reachable = configuration.voters.filter(
     (voter) => voter !== id && health.isReachable(voter),
   ).length;
@@ -163,11 +172,13 @@ export const remove =
     const book = parseAddressBook(configuration);
     const manager = findManagerByName(book, name);
     if (manager === null) return notFound(name, book);
+
     const voters = configuration.voters.filter((id) => id !== manager.id);
     if (configuration.voters.includes(manager.id)) {
       const rejection = checkQuorum(`${name} cannot be removed`, book, voters, health);
       if (rejection !== null) return rejection;
     }
+
     const managers = book.managers.filter(
       ({ id, replaces }) => id !== manager.id && replaces !== manager.id,
     );
@@ -183,9 +194,11 @@ export const setVotes =
     if (entry === null) return notFound(name, book);
     const isVoter = configuration.voters.includes(entry.id);
     if (entry.votes === votes && isVoter === votes) return { code: 'done', manager: entry };
+
     const manager = { ...entry, votes };
     const managers = book.managers.map((other) => (other === entry ? manager : other));
     const others = configuration.voters.filter((id) => id !== entry.id);
+
     if (votes && !isVoter && configuration.voters.length >= MAX_VOTERS)
       return rejected(
         'invalidRequest',
@@ -195,6 +208,7 @@ export const setVotes =
       const rejection = checkQuorum(`${name} cannot be demoted`, book, others, health);
       if (rejection !== null) return rejection;
     }
+
     return {
       code: 'target',
       manager,
@@ -202,13 +216,14 @@ export const setVotes =
     };
   };
 
-/** Sets a manager's addresses. Rejected for a connected manager, which reports its own. */
+/** Sets a manager's addresses. Rejected for a connected manager, which reports them itself. */
 export const moveDisconnected =
   (name: string, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const entry = findManagerByName(book, name);
     if (entry === null) return notFound(name, book);
+
     const decision = move(entry.id, to)(configuration, health);
     if (decision.code !== 'target' || health.silentMs(entry.id) > 0) return decision;
     return rejected(
@@ -225,6 +240,7 @@ export const move =
     if (entry === undefined)
       return rejected('managerNotFound', `no manager has the server id ${id}`);
     if (entry.peer === to.peer && entry.api === to.api) return { code: 'done', manager: entry };
+
     const conflicting = book.managers.find(
       (other) => other.name !== entry.name && (other.peer === to.peer || other.api === to.api),
     );
@@ -233,6 +249,7 @@ export const move =
         'addressConflict',
         `${conflicting.name} already uses that address: choose another one`,
       );
+
     const manager = { ...entry, peer: to.peer, api: to.api };
     const managers = book.managers.map((other) => (other === entry ? manager : other));
     return {
@@ -267,6 +284,7 @@ function checkQuorum(
 ): MembershipRejection | null {
   if (voters.length === 0)
     return rejected('quorumAtRisk', `${prefix}: it is the only voter. Add another manager first`);
+
   const caughtUp = voters.filter((id) => health.isCaughtUp(id)).length;
   const needed = majority(voters.length);
   if (caughtUp < needed)
@@ -286,6 +304,7 @@ export function checkOkToStop(
   const book = parseAddressBook(configuration);
   const entry = findManagerByName(book, name);
   if (entry === null) return notFound(name, book);
+
   const busy =
     configuration.outgoing !== null ||
     configuration.next !== null ||
@@ -296,6 +315,7 @@ export function checkOkToStop(
       'the membership is being changed: try again in a few seconds',
       true,
     );
+
   if (!configuration.voters.includes(entry.id)) return null;
   const remaining = configuration.voters.filter((id) => id !== entry.id && health.isCaughtUp(id));
   const needed = majority(configuration.voters.length);

@@ -21,6 +21,7 @@ export function addBackupMetrics(
     if (store === undefined || store.isReadOnly) return [];
     return [[{ destination: 'store', ...labels }, read(store)]];
   };
+
   counter(
     'backups_total',
     'Automatic backups that this manager has made. The destination is `store`, or missing for a directory',

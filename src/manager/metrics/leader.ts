@@ -15,6 +15,7 @@ export function addLeaderMetrics(
   clock: Clock,
 ): void {
   const leaderCounts = replica.role.counts;
+
   counter(
     'tasks_finished_total',
     'Tasks that finished while this manager was the leader, by outcome and handler',
@@ -38,6 +39,7 @@ export function addLeaderMetrics(
   );
   register(leaderCounts.waitSeconds);
   register(leaderCounts.runSeconds);
+
   counter(
     'workflows_finished_total',
     'Workflows and arrays that finished while this manager was the leader',
@@ -52,6 +54,7 @@ export function addLeaderMetrics(
     'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
     () => (lacksState(replica) ? [] : replica.state.graph.pendingWork.items.length),
   );
+
   counter(
     'preemptions_total',
     `Jobs that were preempted while this manager was the leader, by the queue of the task or service that needed their room; queues beyond ${MAX_NAMED_PREEMPTORS} are counted as (others)`,
@@ -78,6 +81,7 @@ export function addLeaderMetrics(
       return [...samples, [{ schedule: '(others)' }, failing.size - samples.length]];
     },
   );
+
   counter(
     'nodes_lost_total',
     'Nodes that this manager declared lost',

@@ -23,6 +23,7 @@ export function addNodeMetrics({ gauge }: MetricsPage, replica: Replica): void {
         Object.entries(disks).map(([disk, space]): Sample => [{ node, disk }, space[field] * MEBI]),
       ),
     );
+
   byNode(
     'node_cpu_used_cores',
     "The busy cores of a node's machine or container",

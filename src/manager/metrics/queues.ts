@@ -21,7 +21,7 @@ export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string 
   }
 }
 
-/** Adds the gauges by queue. Only the leader exports them, as only it has the scheduler. */
+/** Adds the gauges by queue. Only the leader exports them, because they need the scheduler. */
 export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => readQueues(replica));
   const sumBy = (label: string, field: 'counts' | 'pendingReasons') => (): Sample[] =>
@@ -32,6 +32,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
           sums.set(key, (sums.get(key) ?? 0) + count);
       return Array.from(sums, ([key, sum]): Sample => [{ queue, [label]: key }, sum]);
     });
+
   gauge(
     'queue_tasks',
     'Tasks by queue and state; finished tasks count for as long as they are kept; on the leader only',
@@ -85,6 +86,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     () => {
       const { leadership, state } = replica;
       if (leadership === null) return [];
+
       // An autoscaler may read a missing series as zero, so no queue with work shares a label.
       const names = new Set(state.queues.byName.keys());
       for (const name of [...listServedQueues(state), ...collectQueueNames(state)])
@@ -107,7 +109,10 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
   );
 }
 
-/** The queues that workers serve by default. They begin at zero, as far as there is room. */
+/**
+ * The queues that workers serve by default. Their series begin at zero before any task exists, as
+ * far as the limit on labels allows.
+ */
 function listServedQueues({ nodes }: ClusterState): Set<string> {
   const names = new Set<string>();
   for (const { capabilities } of nodes.values())
@@ -115,16 +120,18 @@ function listServedQueues({ nodes }: ClusterState): Set<string> {
   return names;
 }
 
-/** The queues under each label. Those with settings come first, then the fullest. */
+/** The queues under each label. Queues with settings get a label first, then the fullest queues. */
 function readQueues({ leadership, state }: Replica): (readonly [string, QueueView[]])[] {
   if (leadership === null) return [];
   const rank = ({ settings, counts }: QueueView): number =>
     settings === QUEUE_SETTINGS
       ? counts.pending + counts.assigned + counts.running
       : Number.MAX_VALUE;
+
   const names = new Set(listQueueNames(state));
   for (const name of listServedQueues(state)) if (names.size < MAX_QUEUE_LABELS) names.add(name);
   const views = [...names].map((name): QueueView => leadership.countQueue(name));
+
   const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
   const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
   return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];

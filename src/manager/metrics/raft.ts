@@ -39,6 +39,7 @@ export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica
     '1 while this manager does not vote, because its disk may have lost acknowledged entries',
     () => (replica.repair === null ? 0 : 1),
   );
+
   counter(
     'raft_leaderships_total',
     'Times this manager became leader',

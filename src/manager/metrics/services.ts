@@ -19,6 +19,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
   );
   const byService = (getValue: (summary: ServiceSummary) => number) => (): Sample[] =>
     read().map((summary) => [{ service: summary.id }, getValue(summary)]);
+
   gauge(
     'service_desired_instances',
     'How many instances each service should have; on the leader only',
@@ -49,6 +50,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     ['service'],
     byService(({ rollout }) => (rollout.failure?.at ?? 0) / 1000),
   );
+
   gauge(
     'proxy_silent_seconds',
     'How long ago a proxy last fetched the routes; 0 if there never was a proxy, or no service has a route; on the leader only',
@@ -58,6 +60,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
       return [[{}, hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) / 1000 : 0]];
     },
   );
+
   gauge(
     'volume_ready',
     '1 if tasks can start on a volume, else 0; on the leader only',
@@ -68,6 +71,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
         findVolumeProblem(replica.state, volume) === null ? 1 : 0,
       ]),
   );
+
   const readBackups = oncePerScrape(() =>
     replica.leadership === null
       ? []
@@ -98,6 +102,7 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     () =>
       readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'failing')]),
   );
+
   counter(
     'service_instance_failures_total',
     'Instances that ended, turned unhealthy or were lost, since their service was created; on the leader only',

@@ -63,12 +63,14 @@ export class Courier {
       retryAt: error === null ? null : parseRetryAfter(response?.retryAfter ?? null, at),
     };
     if (this.#isClosed) return delivery;
+
     count(this.#channel, error === null ? 'success' : 'failure');
     const fields = { channel: this.#channel };
     if (error !== null && error !== this.last?.error)
       logger.log('warn', `a notification could not be delivered: ${error}`, fields);
     else if (error === null && this.last?.error)
       logger.log('info', 'notifications are delivered again', fields);
+
     this.last = delivery;
     this.#backoffMs =
       error === null ? 0 : Math.min(2 * this.#backoffMs || FIRST_BACKOFF_MS, MAX_BACKOFF_MS);
@@ -88,6 +90,7 @@ export class Courier {
     const timer = clock.after(TIMEOUT_MS, () => abort.abort());
     this.#inFlight.add(abort);
     if (this.#isClosed) abort.abort();
+
     try {
       const response = await send(this.#target, request, abort.signal);
       return { response, error: describeStatus(response.status) };

@@ -76,6 +76,7 @@ function formatTitle(message: Message): string {
   const better = changes.filter(({ news }) => news === 'better').length;
   const open = changes.length - over - better;
   const others = message.items.length - changes.length;
+
   const counts = [
     open > 0 && `${open} ${open === 1 ? 'problem' : 'problems'}`,
     over > 0 && `${over} resolved`,
@@ -112,9 +113,11 @@ function formatItem(item: MessageItem): string {
 function formatBody(message: Message, maxBytes: number, encode: (text: string) => string): string {
   const changes = listChanges(message);
   if (message.isTest) return encode(changes.map(({ text }) => text).join('\n'));
+
   const paragraphs = changes.map((item) => encode(formatItem(item)));
   const whole = paragraphs.join('\n\n');
   if (Buffer.byteLength(whole) <= maxBytes) return whole;
+
   const described = takeWithin(paragraphs, maxBytes / 2);
   const rest = changes.slice(described.length);
   const ending = (count: number): string =>

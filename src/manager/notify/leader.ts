@@ -36,11 +36,11 @@ const UNREACHABLE_MS = 10 * 60_000;
 const MAX_BUSY_SHARE = 0.02;
 const MAX_PAUSE_MS = 30_000;
 
-/** What the leader knows about one channel. The replicated state follows it with a short delay. */
+/** What the leader knows about one channel. The replicated state catches up after a short delay. */
 interface Line {
   readonly revision: Channel['revision'];
   readonly outbox: Outbox;
-  /** The `summarize` of what was last committed. */
+  /** The result of `summarize` for the problems and the delivery that were last committed. */
   stored: string;
   isStoring: boolean;
   heartbeatAt: MonotonicTime;
@@ -128,6 +128,7 @@ export class LeaderNotifier {
     const { name, revision, target, problems, lastDelivery } = channel;
     const known = this.#lines.get(name);
     if (known?.revision === revision) return known;
+
     this.#drop(name);
     const outbox = new Outbox(new Courier(this.#context, name, target, lastDelivery), problems);
     const line = {
@@ -183,7 +184,8 @@ export class LeaderNotifier {
     const nowMs = clock.nowMs();
     if (line.isBeating || !courier.isReady) return;
     if (nowMs - line.heartbeatAt < HEARTBEAT_MS - TOLERANCE_MS) return;
-    // The monitor that misses the heartbeat is the last way in which we can reach a person.
+    // If no channel works, skip the heartbeat. The external monitor will then raise an alarm, which
+    // is our last way to reach a person.
     if (this.leadership.isNobodyReachable) return;
 
     line.isBeating = true;

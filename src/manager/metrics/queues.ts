@@ -6,9 +6,12 @@ import { MAX_QUEUES, QUEUE_SETTINGS } from '../../model/queue.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { MAX_QUEUE_LABELS } from '../leadership/leader-counts.js';
 import type { Replica } from '../replica/replica.js';
+import { oncePerScrape } from './samples.js';
 
-/** The label of the queues beyond MAX_QUEUE_LABELS, except for their demand. No real name has brackets. */ import { oncePerScrape } from './samples.js';
-
+/**
+ * The label that all queues beyond MAX_QUEUE_LABELS share, except in `queue_demand_tasks`. The name
+ * of a real queue cannot contain brackets.
+ */
 const OTHERS = '(others)';
 
 /** The handlers of unfinished jobs, then those of workers, with repeats. null stands for programs. */

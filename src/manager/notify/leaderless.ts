@@ -12,8 +12,9 @@ import { Outbox, summarizeProblems } from './outbox.js';
 export type Notices = Readonly<Record<string, readonly Problem[]>>;
 
 /**
- * Where a manager keeps what it has said under its own name, since it cannot commit anything without
- * a leader. People often restart the managers during an outage, and the end must still be announced.
+ * Stores what a manager has announced on its own, since nothing can be committed without a leader.
+ * People often restart the managers during an outage, and the end of the outage must still be
+ * announced afterwards.
  */
 export interface NoticeStore {
   load(): Notices;
@@ -56,6 +57,7 @@ export class LeaderlessNotifier {
       outbox.courier.close();
       this.#outboxes.delete(name);
     }
+
     const text = `Manager ${config.name} sees no leader. Either a majority of the managers is down, or ${config.name} is cut off from the others while the cluster keeps working.`;
     const seen = {
       nowMs: clock.nowMs() + this.#offsetMs,
@@ -64,6 +66,7 @@ export class LeaderlessNotifier {
       isHidden: () => false,
       isMuted: isMuted(this.#context),
     };
+
     return [...channels.values()].filter(hasTarget).map(async (channel) => {
       const { name, revision, target } = channel;
       this.#saved ??= this.#store.load();
@@ -74,6 +77,7 @@ export class LeaderlessNotifier {
           this.#saved[`${name} ${revision}`] ?? [],
         );
       this.#outboxes.set(name, { revision, outbox });
+
       await outbox.update(channel, seen, (reports) => {
         const items = reports.map((report) => toItem(report, (at: number): number => at));
         return { ...createMessage(this.#context, items), manager: config.name };

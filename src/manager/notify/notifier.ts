@@ -73,9 +73,11 @@ export class Notifier {
     this.#timer = atNextPeriod(clock, TICK_MS, this.#tick);
     // A manager that has diverged is stopping too. Its copy of the channels may be wrong.
     if (replica.isStopping || replica.isReplacing) return;
+
     const { channels } = replica.state.notifications;
     for (const name of this.counts.keys()) if (!channels.has(name)) this.counts.delete(name);
     if (channels.size === 0 && this.#leader === null) return;
+
     this.#run(() => this.#leaderless.tick());
     this.#run(() => this.#getLeader()?.tick() ?? []);
   };

@@ -27,7 +27,7 @@ const REPEAT_MS = 24 * 60 * MINUTE_MS;
 /** A problem that was announced more recently than this is left out of the daily reminder. */
 const MIN_REMINDER_MS = 60 * MINUTE_MS;
 const FLAPPING = { appearances: 3, withinMs: 10 * MINUTE_MS, totalMs: 5 * MINUTE_MS };
-/** If there are more problems than this, the further ones share one entry. */
+/** Problems beyond this number share one entry. */
 export const MAX_PROBLEMS = 2000;
 export const OVERFLOW_KEY = 'further problems';
 const DOWN_PREFIX = 'down: ';
@@ -175,13 +175,16 @@ function withAlert(before: Problem, alert: DetailedAlert, seen: Observation): Pr
   const warnSince = isOnlyWarning ? (before.warnSince ?? nowMs) : null;
   const problem = { ...before, alert, badSince, warnSince, quietSince: null };
   if (before.phase !== 'pending') return { ...problem, phase: 'open' };
+
   if (before.quietSince !== null) {
-    // After five quiet minutes, the earlier appearances count only towards the three in ten minutes.
+    // After five quiet minutes, the earlier appearances no longer add to the total duration. They
+    // still count towards the rule of three appearances in ten minutes.
     const isFresh = nowMs - before.quietSince >= QUIET_MS;
     const lastedMs = before.quietSince - (before.appearedAt.at(-1) ?? before.since);
     problem.appearedAt = [...before.appearedAt, nowMs].slice(-FLAPPING.appearances);
     problem.earlierMs = isFresh ? 0 : before.earlierMs + lastedMs;
   }
+
   const [first = nowMs] = problem.appearedAt;
   const last = problem.appearedAt.at(-1) ?? nowMs;
   if (isFlapping(problem, nowMs)) return { ...problem, phase: 'open', since: first };
@@ -189,9 +192,13 @@ function withAlert(before: Problem, alert: DetailedAlert, seen: Observation): Pr
 }
 
 /**
+ * Whether an alert has come back so often that it must be announced. Usually three appearances
+ * within ten minutes are enough.
+ *
  * When the machines restart in turn, each node or manager is away once, but a service or the whole
- * cluster can be affected briefly by every restart. Their alerts must therefore add up to five
- * minutes. A service that crashes does not depend on this rule, because it has an alert of its own.
+ * cluster can be affected briefly by every restart. So the alerts about a service, a task or the
+ * cluster must add up to five minutes. A service that crashes does not depend on this rule, because
+ * it has an alert of its own.
  */
 function isFlapping({ alert, appearedAt, earlierMs }: Problem, nowMs: ClusterTime): boolean {
   if (appearedAt.length < FLAPPING.appearances) return false;
@@ -207,6 +214,7 @@ function withoutAlert(before: Problem, seen: Observation): Problem | null {
   if (isMuted && before.announced === null) return null;
   if (before.phase === 'open' && seen.isHidden(before))
     return { ...before, warnSince: null, quietSince: null };
+
   const quietSince = before.quietSince ?? nowMs;
   const problem = { ...before, quietSince, badSince: null };
   if (before.phase === 'pending') return nowMs - quietSince > FLAPPING.withinMs ? null : problem;
@@ -215,11 +223,13 @@ function withoutAlert(before: Problem, seen: Observation): Problem | null {
 }
 
 /**
- * What a message says about a problem. `worse`: a warning that was announced has become `bad`, or
- * a subject that still worked in part has gone down altogether.
- * `better`: the outage is over, but a warning keeps the problem open. `missed`: the problem has
- * ended before its beginning could be delivered. `unchanged`: only receivers that expect the whole
- * list in each message are told.
+ * What a message says about a problem. The less obvious values are:
+ *
+ * - `worse`: A warning that was announced has become `bad`, or a subject that still worked in part
+ *   has gone down altogether.
+ * - `better`: The outage is over, but a warning keeps the problem open.
+ * - `missed`: The problem ended before the message about its beginning could be delivered.
+ * - `unchanged`: Only receivers that expect the whole list in each message are told.
  */
 export type News = 'new' | 'worse' | 'better' | 'reminder' | 'ended' | 'missed' | 'unchanged';
 
@@ -245,12 +255,14 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
     ({ quietSince, announced }) =>
       quietSince === null && announced !== null && nowMs - announced.at >= REPEAT_MS,
   );
+
   const rank = ({ news, problem }: Report): number =>
     2 * ORDER.indexOf(news) + Number(problem.alert.level === 'warn');
   const reports = problems
     .filter(({ phase }) => phase !== 'pending')
     .map((problem) => ({ news: getNews(problem, reminds, nowMs), problem }))
     .sort((a, b) => rank(a) - rank(b));
+
   if (reports.every(({ news }) => news === 'unchanged')) return [];
   return reports.filter(({ news }, index) => index < MAX_CHANGES || news === 'unchanged');
 }
@@ -269,6 +281,7 @@ function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
   // must hear that the outage is over, and later must hear of the node's next death.
   const hasEased = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
   if (announced.level === 'bad' && hasEased) return 'better';
+
   return reminds && quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS
     ? 'reminder'
     : 'unchanged';

@@ -46,6 +46,7 @@ export const createHttpSend =
         ...(authorization !== null && { authorization }),
       },
     };
+
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request(address, options, resolve).on('error', reject).end(body);
     });

@@ -27,6 +27,7 @@ export function checkPeer(
       'wrongCluster',
       `this is manager ${members.getName(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
     ];
+
   // A removed manager still has its certificate, so its handshake must change nothing here.
   const isRemoved = wasRemoved(members.book, server);
   const { timeline } = members.book;
@@ -47,7 +48,8 @@ export function checkPeer(
         `this cluster was recovered twice, into timeline ${formatTimeline(timeline)} and timeline ${formatTimeline(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
-      // This code does not stop the peer: the cluster may really have been recovered from its disk.
+      // The code `timelineConflict` does not stop the peer. The cluster may really have been
+      // recovered from that peer's disk.
       if (isRemoved)
         return [
           'timelineConflict',
@@ -63,15 +65,18 @@ export function checkPeer(
       ];
     }
   }
+
   if (!isRemoved && handshake.book.text !== '') members.learn(handshake.book);
   const versionError = members.versions.checkSupported(handshake.maxVersion);
   if (versionError !== null) return ['versionTooOld', versionError];
+
   if (members.entry(server) === null) {
     const removal = explainRemoval(members, server, name);
     return removal === null
       ? ['unknownPeer', `manager ${name} is not in the address book of this manager yet`]
       : ['managerRemoved', removal];
   }
+
   switch (boots.check(server, handshake.start)) {
     case 'older':
       return [
@@ -92,12 +97,16 @@ export function checkPeer(
       return ['stillConnected', `an earlier start of manager ${name} is still connected here`];
     case 'ok':
   }
+
   recordBoots(context, () => boots.record(server, handshake.start));
   members.versions.record(server, handshake.maxVersion);
   return null;
 }
 
-/** Logs a failure to save boots. They remain valid in memory, so no peer is rejected for it. */
+/**
+ * Calls `record`, and logs a failure to save the boots. The boots remain valid in memory, so the
+ * failure causes no peer to be rejected.
+ */
 export function recordBoots({ log }: Pick<CheckContext, 'log'>, record: () => void): void {
   try {
     record();
@@ -110,7 +119,7 @@ export function recordBoots({ log }: Pick<CheckContext, 'log'>, record: () => vo
   }
 }
 
-/** Returns why a server is no longer a member, or null if it is one or is still unknown. */
+/** Returns why a server is no longer a member, or null if it is a member or is still unknown. */
 export function explainRemoval(
   { book, managers }: Members,
   server: ServerId,

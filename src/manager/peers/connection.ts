@@ -72,6 +72,7 @@ export class PeerConnection {
   /** The caller must not change `chunks` afterwards. */
   write(type: FrameType, chunks: readonly Uint8Array[] = NO_CHUNKS): void {
     if (this.#closed || this.#reason !== null) return;
+
     const header = encodeFrameHeader(type, chunks);
     this.#queue.push(header);
     this.#queueBytes += header.length;
@@ -79,12 +80,16 @@ export class PeerConnection {
       this.#queue.push(chunk);
       this.#queueBytes += chunk.length;
     }
+
     if (this.#flushing) return;
     this.#flushing = true;
     process.nextTick(flush, this);
   }
 
-  /** Sends keepalives and closes on silence. Counts ticks, so that a local stall is not silence. */
+  /**
+   * Sends a keepalive, and closes the connection if the peer is silent. Silence is measured in
+   * ticks instead of time, so that a stall of this process is not blamed on the peer.
+   */
   tick(): void {
     if (this.#closed) return;
     this.#idleTicks += 1;
@@ -115,10 +120,12 @@ export class PeerConnection {
   flush(): void {
     this.#flushing = false;
     if (this.#closed || this.#reason !== null || this.#queue.length === 0) return;
+
     const queue = this.#queue;
     this.#queue = [];
     this.#queueBytes = 0;
     this.#wroteSinceTick = true;
+
     this.#socket.cork();
     let start = 0;
     let bytes = 0;

@@ -22,7 +22,10 @@ export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */
   connected(connection: PeerConnection): void;
   frame(type: FrameType, payload: Uint8Array): void;
-  /** Called exactly once, even if the handshake failed. `rejected` covers both sides. */
+  /**
+   * Called exactly once, even if the handshake failed. `rejected` is true if either side has
+   * rejected the other.
+   */
   ended(reason: string, rejected: boolean): void;
 }
 
@@ -35,6 +38,7 @@ export function dial(
 ): PeerConnection | null {
   const endpoint = parseEndpoint(context.members.getAddresses(to)?.peer ?? '');
   if (endpoint === null) return null;
+
   let connected = false;
   let rejected = false;
   let release: (() => void) | null = null;
@@ -70,6 +74,7 @@ export function dial(
       reject(...problem);
       return;
     }
+
     connected = true;
     deadline.cancel();
     connection.allowLargeFrames();
@@ -86,6 +91,7 @@ export function dial(
           reject(...certificateError);
           return false;
         });
+
   const connection = new PeerConnection(socket, {
     frame: (type, payload) => {
       if (connected) events.frame(type, payload);
@@ -117,6 +123,7 @@ export function dial(
     },
   });
   context.connections.add(connection);
+
   const deadline = context.clock.after(context.limits.handshakeMs, () =>
     connection.close('handshakeTimeout'),
   );

@@ -2,8 +2,9 @@ import type { MonotonicTime } from '../../model/time.js';
 
 const REPORT_INTERVAL_MS = 50;
 /**
- * A frame that arrives more slowly than this (256 kbit/s) is no sign of life: a leader behind such
- * a link would commit nothing for minutes, and another manager may have a better one.
+ * A frame that arrives more slowly than this (256 kbit/s) does not count as a sign of life. A
+ * leader behind such a link would commit nothing for minutes, and another manager may have a better
+ * link.
  */
 const MIN_BYTES_PER_MS = 32;
 /** How far a frame may fall behind that rate, for TCP's slow start and retransmissions. */

@@ -55,6 +55,7 @@ export function encodeFrameHeader(type: FrameType, chunks: readonly Uint8Array[]
     length += chunk.length;
     crc = crc32(chunk, crc);
   }
+
   const header = Buffer.allocUnsafe(HEADER_BYTES);
   header.writeUInt32BE(length, 0);
   header.writeUInt32BE(crc, 4);
@@ -84,7 +85,7 @@ export class FrameReader {
     return this.#payload === null ? 0 : this.#payloadSeen;
   }
 
-  /** Calls `onFrame` no more, not even for bytes that were already pushed. */
+  /** Stops calling `onFrame`, even for bytes that were already pushed. */
   stop(): void {
     this.#stopped = true;
     this.#payload = null;
@@ -101,6 +102,7 @@ export class FrameReader {
       this.#preambleSeen += 1;
       offset += 1;
     }
+
     while (offset < bytes.length && !this.#stopped) {
       if (this.#payload === null) {
         const take = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - offset);
@@ -109,6 +111,7 @@ export class FrameReader {
         this.#headerSeen += take;
         offset += take;
         if (this.#headerSeen < HEADER_BYTES) return null;
+
         const length = this.#header.readUInt32BE(0);
         const type = FRAME_TYPES[(this.#header[8] as number) - 1];
         if (type === undefined) return this.#fault('frameType');
@@ -118,12 +121,14 @@ export class FrameReader {
         this.#payload = new Uint8Array(length);
         this.#payloadSeen = 0;
       }
+
       const payload = this.#payload;
       const take = Math.min(payload.length - this.#payloadSeen, bytes.length - offset);
       if (take > 0) payload.set(bytes.subarray(offset, offset + take), this.#payloadSeen);
       this.#payloadSeen += take;
       offset += take;
       if (this.#payloadSeen < payload.length) return null;
+
       this.#payload = null;
       this.#headerSeen = 0;
       if (crc32(payload, TYPE_CRC[TYPE_NUMBER[this.#type] - 1]) !== this.#crc)

@@ -11,7 +11,7 @@ export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encode
 export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): Uint8Array =>
   encodeJson({ heartbeats });
 
-/** Leaves out what is invalid. */
+/** Leaves out invalid heartbeats. */
 export function decodeWorkerHeartbeats(payload: Uint8Array): WorkerHeartbeat[] {
   const heartbeats = decodeJson(payload)?.heartbeats;
   return Array.isArray(heartbeats) ? heartbeats.flatMap((each) => parseHeartbeat(each) ?? []) : [];
@@ -63,6 +63,7 @@ function isDigestReport(value: unknown): value is DigestReport {
 export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
+
   const disk = raw.disk as Partial<DiskSpace> | null;
   const optional = {
     ...(raw.isBackupFailing === true ? { isBackupFailing: true } : null),
@@ -71,6 +72,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
     ...(isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null),
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),
   };
+
   if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...optional };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
   const { backlogBytes, compactionBytes, snapshotBytes } = disk;

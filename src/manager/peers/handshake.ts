@@ -13,11 +13,11 @@ export interface Handshake {
   readonly serverId: ServerId;
   readonly name: string;
   readonly start: BootRecord;
-  /** The newest cluster version that its build knows. */
+  /** The newest cluster version that the sender's build knows. */
   readonly maxVersion: number;
-  /** Its current addresses, which may be newer than the address book. */
+  /** The sender's current addresses, which may be newer than the address book. */
   readonly addresses: Addresses;
-  /** Its newest committed address book, with which a returning manager finds the others. */
+  /** The sender's newest committed address book. A returning manager finds the others with it. */
   readonly book: KnownBook;
 }
 
@@ -108,6 +108,7 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Boo
   const nonce = asNonce(raw?.nonce);
   if (number === null || nonce === null) return null;
   if (raw?.earlier === undefined) return { number, nonce };
+
   const earlier = asObject(raw.earlier);
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
@@ -148,6 +149,7 @@ function parseHandshake(raw: Raw | null): Handshake | null {
     (book.text === '' || isAddressBook(decodeJson(Buffer.from(book.text))))
       ? book.text
       : null;
+
   if (
     clusterId === null ||
     server === null ||
@@ -159,6 +161,7 @@ function parseHandshake(raw: Raw | null): Handshake | null {
   )
     return null;
   if (index === null || text === null) return null;
+
   return {
     clusterId,
     serverId: server,

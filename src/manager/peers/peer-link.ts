@@ -66,12 +66,14 @@ export class PeerLink {
       this.#reportUnreachable();
       return;
     }
+
     const chunks = encodeMessage(message);
     stats.messagesSent += 1;
     if (this.#isConnected) {
       connection.write('message', chunks);
       return;
     }
+
     this.#waiting.push(chunks);
     for (const chunk of chunks) this.#waitingBytes += chunk.length;
   }
@@ -88,7 +90,7 @@ export class PeerLink {
     this.#sendUnlessBusy('workerHeartbeats', encodeWorkerHeartbeats(heartbeats));
   }
 
-  /** Drops the frame if the link is down or full: what it tells is sent again periodically. */
+  /** Drops the frame if the link is down or full. The same information is resent periodically. */
   #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
     if (
@@ -125,6 +127,7 @@ export class PeerLink {
     this.connectedAt = this.#context.clock.nowMs();
     this.#backoffMs = this.#context.limits.minBackoffMs;
     this.#context.stats.connectionsOpened += 1;
+
     // Send the boots before any message, so that the peer does not vote for an old copy of a disk.
     this.sendBoots();
     const waiting = this.#waiting;
@@ -144,6 +147,7 @@ export class PeerLink {
         `the connection to manager ${members.getName(this.server)} broke (${reason}), and will be made again`,
         { peer: members.getName(this.server), reason },
       );
+
     if (this.#isConnected) this.disconnectedAt = clock.nowMs();
     else members.noteUnreachable(this.server);
     this.#connection = null;
@@ -152,6 +156,7 @@ export class PeerLink {
     this.#waiting = [];
     this.#waitingBytes = 0;
     if (this.#closed) return;
+
     if (lost) this.#reportUnreachable();
     if (reason === 'ECONNREFUSED') this.#context.events.refused(this.server);
     if (wasStable) {
@@ -159,6 +164,7 @@ export class PeerLink {
       this.#redial = clock.after(0, () => this.dial());
       return;
     }
+
     const waitMs = jitter(
       random,
       rejected ? Math.max(this.#backoffMs, limits.rejectedBackoffMs) : this.#backoffMs,

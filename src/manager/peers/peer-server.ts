@@ -51,6 +51,7 @@ export class PeerServer {
     } as const;
     const server = createTlsServer({ ...options, ...keys.tls }, (socket) => this.#accept(socket));
     keys.onChange(() => server.setSecureContext({ ...keys.tls, minVersion: MIN_TLS_VERSION }));
+
     // TLS handshakes in progress. Each costs a millisecond or two of CPU.
     let handshakes = 0;
     server.on('connection', (socket: Socket) => {
@@ -63,7 +64,7 @@ export class PeerServer {
     });
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket) => {
       handshakes -= 1;
-      // A reset during the handshake is no fault of the protocol.
+      // A connection reset during the handshake is not a protocol error.
       if (error.code !== 'ECONNRESET')
         this.#count(
           'noTls',
@@ -71,6 +72,7 @@ export class PeerServer {
           `its TLS handshake failed (${error.code ?? error.message})`,
         );
     });
+
     return server;
   }
 
@@ -127,10 +129,12 @@ export class PeerServer {
       socket.destroy();
       return;
     }
+
     let hello: Hello | null = null;
     let release: (() => void) | null = null;
     let receiver: SnapshotReceiver | null = null;
     const progress = new FrameProgress();
+
     const connection: PeerConnection = new PeerConnection(socket, {
       partial: (bytes) => {
         if (hello?.purpose === 'messages' && progress.advance(bytes, context.clock.nowMs()))
@@ -184,6 +188,7 @@ export class PeerServer {
           if (hello !== null && map.get(hello.serverId) === connection) map.delete(hello.serverId);
       },
     });
+
     const deadline = context.clock.after(context.limits.handshakeMs, () =>
       this.#end(connection, 'handshakeTimeout', 'no handshake arrived in time'),
     );
@@ -203,12 +208,14 @@ export class PeerServer {
     if (hello === null) return this.#reject(connection, 'badHello', 'the handshake is invalid');
     if (this.#closing)
       return this.#reject(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
+
     const certificateError =
       keys === null
         ? null
         : checkCertificate(socket as TLSSocket, clusterId, hello.serverId, clock);
     const rejection = certificateError ?? checkPeer(this.#context, hello);
     if (rejection !== null) return this.#reject(connection, ...rejection);
+
     // Only for incoming connections: a dialed manager is at the address that was dialed.
     this.#context.members.learnAddresses(hello.serverId, hello.addresses);
     if (hello.to !== self)
@@ -217,6 +224,7 @@ export class PeerServer {
         'wrongServer',
         `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`,
       );
+
     this.#handshaking.delete(connection);
     const map = hello.purpose === 'messages' ? this.#messages : this.#snapshots;
     map.get(hello.serverId)?.close('replaced');
@@ -239,6 +247,7 @@ export class PeerServer {
       );
       return;
     }
+
     if (message.from !== from || message.to !== self) {
       this.#end(
         connection,
@@ -247,6 +256,7 @@ export class PeerServer {
       );
       return;
     }
+
     stats.messagesReceived += 1;
     events.message(message);
   }

@@ -61,6 +61,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
   const stats = createPeerStats();
   const links = new Map<ServerId, PeerLink>();
+
   let context: PeerContext | null = null;
   let server: PeerServer | null = null;
   let address: Endpoint | null = null;
@@ -83,12 +84,14 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       links.set(id, link);
       link.dial();
     }
+
     for (const [id, link] of links) {
       if (options.members.entry(id) !== null) continue;
       link.close();
       links.delete(id);
       server?.drop(id, 'managerRemoved');
     }
+
     context.boots.purge((id) => wasRemoved(options.members.book, id));
   };
 
@@ -149,8 +152,10 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
         connections: new Set(),
       };
       context.boots.onChange(shareBoots);
+
       server = new PeerServer(context, (from) => links.get(from)?.dial());
       if (options.listen !== null) address = await server.listen(options.listen);
+
       keepalive = atNextPeriod(clock, limits.keepaliveMs, sendKeepalives);
       updateLinks(context);
       members.onChange(() => {

@@ -16,8 +16,8 @@ import type { IncomingChunks } from './transport.js';
  *   sender    snapshotStart (an InstallSnapshot message), snapshotChunk..., snapshotEnd {chunks}
  *   receiver  snapshotAck for each chunk, snapshotResult {ok} when the snapshot is durable
  *
- * With the first snapshotAck the receiver may name the chunk to resume at, {next}, if it has the
- * ones before from a broken stream. At most `snapshotWindow` chunks are unacknowledged, which
+ * If the receiver still has chunks from an earlier stream that broke, its first snapshotAck may
+ * name the chunk to resume at, as {next}. At most `snapshotWindow` chunks are unacknowledged, which
  * bounds the memory of both sides.
  *
  * Resolves with whether the receiver has taken the snapshot. Never rejects. The caller must close
@@ -36,6 +36,7 @@ export async function sendSnapshotTo(
   let acked = 0;
   let next = 1;
   let response: boolean | null = null;
+
   const connection = dial(context, to, 'snapshot', {
     connected: () => {
       connected = true;
@@ -56,7 +57,10 @@ export async function sendSnapshotTo(
   });
   if (connection === null) return false;
 
-  /** Waits for `condition`; closes after `ms` without a frame. Returns whether to continue. */
+  /**
+   * Waits for `condition`, and closes the connection if no frame arrives for `ms`. Returns whether
+   * to continue.
+   */
   const until = async (condition: () => boolean, ms: number): Promise<boolean> => {
     while (ended === null && !condition()) {
       let timer: Timer | null = null;
@@ -84,7 +88,11 @@ export async function sendSnapshotTo(
           snapshot: reader.meta,
         }),
       );
-      /** Waits until under `limit` chunks are unacknowledged. False if the stream has ended. */
+
+      /**
+       * Sends a chunk, and then waits until fewer than `limit` chunks are unacknowledged. Returns
+       * false if the stream has ended.
+       */
       const send = async (chunk: Uint8Array, limit: number): Promise<boolean> => {
         connection.write('snapshotChunk', [chunk]);
         sent += 1;
@@ -95,6 +103,7 @@ export async function sendSnapshotTo(
           )) && response === null
         );
       };
+
       let open = true;
       for (const from of [0, 1]) {
         // Send the first chunk alone, because its acknowledgement may name the chunk to resume at.
@@ -104,6 +113,7 @@ export async function sendSnapshotTo(
         }
         if (!open || sent === 0) break;
       }
+
       if (open) {
         connection.write('snapshotEnd', [encodeJson({ chunks: sent })]);
         await until(() => response !== null, limits.snapshotFinishMs);
@@ -118,6 +128,7 @@ export async function sendSnapshotTo(
       { peer: context.members.getName(to) },
     );
   }
+
   connection.close('done');
   if (installed) stats.snapshotsSent += 1;
   else {
@@ -177,12 +188,14 @@ export class SnapshotReceiver {
       void this.#deliver(start);
       return true;
     }
+
     if (this.#complete) return false;
     if (type === 'snapshotChunk' && this.#chunks.length < this.#context.limits.snapshotWindow) {
       this.#chunks.push(payload);
       this.#receivedChunks += 1;
       return true;
     }
+
     if (type !== 'snapshotEnd' || decodeJson(payload)?.chunks !== this.#receivedChunks)
       return false;
     this.#complete = true;
@@ -231,6 +244,7 @@ export class SnapshotReceiver {
         { peer: this.#context.members.getName(this.#from) },
       );
     }
+
     if (ok) stats.snapshotsReceived += 1;
     else stats.snapshotsFailed += 1;
     this.#timer?.cancel();

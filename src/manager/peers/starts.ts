@@ -21,11 +21,11 @@ import type { BootRecord } from '../../../storage/peer-book.js';
 
 export type { BootRecord };
 
-/** How many boots a history keeps up to the newest one that a peer has confirmed. */
+/** How many confirmed boots a history keeps. Confirming a boot confirms all earlier boots too. */
 export const MAX_CONFIRMED_BOOTS = 128;
 /**
- * Of the boots that no peer has confirmed, a history keeps the first and the last this many, so
- * that a crash loop cannot displace the confirmed ones.
+ * Of the boots that no peer has confirmed, a history keeps this many of the oldest and this many of
+ * the newest. They have their own limit so that a crash loop cannot displace the confirmed boots.
  */
 const MAX_UNCONFIRMED_BOOTS = 16;
 export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
@@ -37,6 +37,7 @@ export function nextBoot(
   nonce: string,
 ): BootRecord {
   if (previous === null) return { number: 1, nonce };
+
   const all = listHistory(previous);
   const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
   const later = all.slice(known.length);
@@ -71,7 +72,7 @@ export type SeenBoots = ReadonlyMap<ServerId, BootRecord>;
 
 export interface BootStore {
   readonly seen: SeenBoots;
-  /** Must survive a crash of the process when it returns. */
+  /** Once this returns, the boots must survive a crash of the process. */
   save(seen: SeenBoots): void;
 }
 
@@ -82,12 +83,15 @@ export interface BootStore {
 const DIVERGED = '';
 
 /**
- *   ok         the peer may connect
- *   older      its disk is an old copy: a newer boot of this server was seen
- *   copied     its history differs from the one that was seen
- *   unproven   its history no longer reaches the boot that was seen: it may connect when another
- *              manager has reported a newer one
- *   connected  an earlier boot still has a connection here: it may connect when that is closed
+ * The result of comparing a peer's boot with the last boot that was seen of the same server:
+ *
+ * - `ok`: The peer may connect.
+ * - `older`: The peer's disk is an old copy, because a newer boot was seen.
+ * - `copied`: The peer's history differs from the history that was seen.
+ * - `unproven`: The peer's history no longer contains the boot that was seen. The peer may connect
+ *   once another manager has reported a newer boot.
+ * - `connected`: An earlier boot still has a connection here. The peer may connect once that
+ *   connection is closed.
  */
 export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
 
@@ -134,12 +138,14 @@ export class BootCounters {
     for (const [server, boot] of reported) {
       const known = this.#seen.get(server);
       if (known?.nonce === DIVERGED) continue;
+
       const isNewer = known === undefined || boot.number > known.number;
       const isOther = known !== undefined && haveDiverged(known, boot);
       if (!isNewer && !isOther) continue;
       this.#seen.set(server, isOther ? { number: 0, nonce: DIVERGED } : boot);
       updated.push(server);
     }
+
     if (updated.length > 0)
       this.#changed(updated.filter((server) => (this.#connections.get(server) ?? 0) > 0));
   }

@@ -23,6 +23,7 @@ export function checkCertificate(
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined)
     return ['certificateMissing', 'it has no certificate, which mutual TLS requires'];
+
   if (!socket.authorized) {
     // A string with OpenSSL's code, although its type is Error.
     const code = String(socket.authorizationError);
@@ -36,6 +37,7 @@ export function checkCertificate(
       `its certificate was not signed by the CA of cluster ${clusterId} (${code})`,
     ];
   }
+
   const holder = parseCertificateSubject(certificate.subjectAltName);
   if (
     holder?.kind !== 'manager' ||

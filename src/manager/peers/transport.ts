@@ -25,7 +25,7 @@ export interface HandoffState {
   readonly at: ClusterTime;
   /** The sessions of the nodes that the leader has not heard from lately. */
   readonly silent: readonly Session[];
-  /** How many milliseconds the leader sent this late. Absent if it was on time. */
+  /** By how many milliseconds the leader was late in sending this. Absent if it was on time. */
   readonly lagMs?: number;
   /** The queues whose hung attempts keep other tasks from starting. Absent if there are none. */
   readonly blockingQueues?: readonly string[];
@@ -41,31 +41,37 @@ export interface StateDigest {
 
 /** The digests that one manager reports. Each report is complete, so losing one is harmless. */
 export interface DigestReport {
-  /** Its newest digests. */
+  /** The manager's newest digests. */
   readonly digests: readonly StateDigest[];
-  /** It will make no further digest of a revision up to this one. */
+  /** The manager will compute no further digests for revisions up to this index. */
   readonly doneIndex: number;
-  /** Whether it is out of service, because its state differed from that of a majority. */
+  /** Whether the manager is out of service, because its state differed from that of a majority. */
   readonly hasDiverged: boolean;
 }
 
 /** The machine status that each manager sends to the others once a second, outside of the log. */
 export interface MachineStatus {
-  /** Its wall clock, in milliseconds since 1970. */
+  /** The sender's wall clock, in milliseconds since 1970. */
   readonly wallMs: WallTime;
-  /** The disk of its data directory; null if its free space is unknown. */
+  /** The disk of the sender's data directory; null if the free space is unknown. */
   readonly disk: DiskSpace | null;
-  /** The last index that it has synced and applied; 0 if repairing, stopping or out of space. */
+  /**
+   * The last index that the sender has synced and applied. 0 while the sender is repairing,
+   * stopping or out of space.
+   */
   readonly readyIndex: number;
-  /** Set while it cannot catch up, because its disk had no space for the last snapshot. */
+  /** Set while the sender cannot catch up, because its disk had no space for the last snapshot. */
   readonly snapshotTooLarge?: boolean;
-  /** The size of state that its heap holds. Absent if it sets no limit. */
+  /** The size of the largest state that fits the sender's heap. Absent if there is no limit. */
   readonly heapCapacityBytes?: number;
   readonly verification?: DigestReport;
   readonly flags?: ClusterFlags;
-  /** Set while its automatic backup fails. */
+  /** Set while the sender's automatic backup is failing. */
   readonly isBackupFailing?: boolean;
-  /** How long ago a proxy last fetched its routes there. Absent if none has since its start. */
+  /**
+   * How long ago a proxy last fetched its routes from the sender. Absent if no proxy has done so
+   * since the sender started.
+   */
   readonly proxySilentMs?: number;
 }
 
@@ -98,7 +104,10 @@ export interface TransportEvents {
 /** Communication between managers: over TCP in peers.ts, simulated in tests. */
 export interface PeerTransport {
   start(events: TransportEvents): Promise<void>;
-  /** Never throws or blocks. If the peer's queue is full, drops it and reports `unreachable`. */
+  /**
+   * Never throws or blocks. If the peer's queue is full, the message is dropped, and `unreachable`
+   * is reported.
+   */
   send(message: Message): void;
   /** Like `send`, but a dropped handoff state is not reported. */
   sendHandoff(to: ServerId, handoff: HandoffState): void;
@@ -108,11 +117,14 @@ export interface PeerTransport {
   sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void;
   /** Writes queued messages now, instead of at the end of this iteration of the event loop. */
   flush(): void;
-  /** Milliseconds since this manager was last connected; 0 while it is. */
+  /** Milliseconds since `server` was last connected; 0 while it is connected. */
   silentMs(server: ServerId): number;
-  /** Milliseconds since the connection to it was made; 0 while there is none. */
+  /** Milliseconds since the connection to `server` was made; 0 while there is no connection. */
   connectedMs(server: ServerId): number;
-  /** Uses its own connection, so heartbeats never wait. Resolves with whether it was installed. */
+  /**
+   * Sends a snapshot over a separate connection, so that heartbeats never wait behind it. Resolves
+   * with whether the snapshot was installed.
+   */
   sendSnapshot(to: ServerId, term: Term, reader: SnapshotReader): Promise<boolean>;
   close(): Promise<void>;
 }

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { formatDurationFlag, type ManagerSettings, toFlag } from './config.js';
 
-/** The flags that decide what the whole cluster keeps or allows. 0 stands for an absent one. */
+/** The flags that decide what the whole cluster keeps or allows. 0 means that a flag is absent. */
 export const getClusterFlags = ({ limits, tokens, backups }: ManagerSettings) => ({
   taskRetentionMs: limits.taskRetentionMs,
   maxFinishedTasks: limits.maxFinishedTasks,
@@ -18,9 +18,9 @@ export type ClusterFlags = Readonly<Partial<Record<ClusterFlag, number>>>;
 export interface ManagerFlags {
   readonly id: ServerId;
   readonly name: string;
-  /** Whether it has reported within the last seconds. If not, its flags are the stored ones. */
+  /** Whether the manager has reported in the last seconds. If not, `flags` are its stored flags. */
   readonly isRunning: boolean;
-  /** Null if it has never reported. */
+  /** Null if the manager has never reported. */
   readonly flags: ClusterFlags | null;
 }
 

@@ -23,7 +23,7 @@ export interface ManagerSettings {
    */
   readonly at: { readonly peer: string; readonly api: string };
   readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };
-  /** The manager opens no peer port, so no other one can join it. Default false. */
+  /** The manager opens no peer port, so no other manager can join it. Default false. */
   readonly isAlone?: boolean;
   /** Peer addresses by manager name, which override those in the address book. */
   readonly reach?: ReadonlyMap<string, string>;
@@ -40,7 +40,7 @@ export interface ManagerSettings {
   readonly apiCertificate?: PemFiles;
   /** Where a proxy that ends TLS reaches the API, in plain HTTP. Needs `tokens`. */
   readonly listenProxy?: Endpoint;
-  /** It belongs to `quorate dev`, whose data needs no backup. Default false. */
+  /** Whether this manager belongs to `quorate dev`, whose data needs no backup. Default false. */
   readonly isDevelopment?: boolean;
   /** Further host names under which the API is called, such as a proxy's. */
   readonly allowHosts?: readonly string[];

@@ -69,7 +69,10 @@ export const getCapacityBytes = (space: DiskSpace | null): number =>
     ? Number.POSITIVE_INFINITY
     : (getSpareBytes(space) - getDiskThresholds(space.sizeBytes).short) / 2;
 
-/** Whether more of a snapshot fits. It may use the reserve, because it replaces the old state. */
+/**
+ * Whether more of a snapshot fits on the disk. The snapshot may use the released part of the
+ * reserve, because the snapshot replaces the old state.
+ */
 export function canStageSnapshot(space: DiskSpace | null): boolean {
   if (space === null) return true;
   const { freeBytes, sizeBytes, compactionBytes = 0, releasedBytes = 0 } = space;
@@ -78,9 +81,10 @@ export function canStageSnapshot(space: DiskSpace | null): boolean {
 }
 
 /**
- * The bytes of tasks per second that cannot fill a disk before the leader notices: a task is
- * written twice, and reports of free space are seconds old. Never 0, because cancelling is the way
- * out of a full disk. `space` is null if it is unknown.
+ * The rate, in bytes of tasks per second, at which a disk cannot fill up before the leader notices.
+ * It allows for each task being written twice, and for reports of free space being seconds old. The
+ * rate is never 0, because cancelling tasks is the way out of a full disk. `space` is null if it is
+ * unknown.
  */
 export function safeWriteRate(space: DiskSpace | null): number {
   if (space === null) return Number.MAX_SAFE_INTEGER;

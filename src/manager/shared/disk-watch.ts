@@ -16,9 +16,12 @@ import {
 } from './disk-space.js';
 
 const CHECK_INTERVAL_MS = 1000;
-/** For a disk that would take several times as long to fill. */
+/** The interval between checks if the disk would take several such intervals to fill up. */
 const LONG_INTERVAL_MS = 4000;
-/** The fastest assumed fill rate (a snapshot). The disk is checked before that could fill it. */
+/**
+ * We assume that nothing fills a disk faster than this, not even an incoming snapshot. The next
+ * check comes before the disk could be full at this rate.
+ */
 const MAX_BYTES_PER_MS = 1 << 20;
 const MIN_CHECK_INTERVAL_MS = 20;
 /** Compactions make the level swing, so an improvement is logged only after this long. */
@@ -54,11 +57,11 @@ export async function releaseReserveForStartup(directory: string): Promise<void>
 
 /**
  * Watches the free space of the data directory's disk, and keeps a reserve file there. When space
- * runs out, half of it is released, so that the database can still write and compact. The other
- * half is for a start after a failed write.
+ * runs out, half of the reserve is released, so that the database can still write and compact. The
+ * other half lets the manager start again after a failed write.
  */
 export class DiskWatch {
-  /** Null if it could not be read. */
+  /** Null if the free space could not be read. */
   space: DiskSpace | null = null;
   readonly #directory: string;
   readonly #reserve: string;
@@ -123,6 +126,7 @@ export class DiskWatch {
         compactionBytes: this.#data.compactor.pendingBytes(),
         snapshotBytes: this.#data.hasPeers() ? this.#data.compactor.totalBytes() : 0,
       };
+
       await this.#setLevel(this.space);
       // Compact only with some space left, because running out during a compaction ends the
       // process.
@@ -135,6 +139,7 @@ export class DiskWatch {
         `the free space on the disk of ${this.#directory} cannot be read: ${(error as Error).message}`,
       );
     }
+
     const fillMs =
       this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
     const intervalMs = fillMs > 4 * LONG_INTERVAL_MS ? LONG_INTERVAL_MS : CHECK_INTERVAL_MS;
@@ -150,6 +155,7 @@ export class DiskWatch {
     const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimAt);
     if (!due || this.#reclaiming || this.#closed) return;
     if (startedAt < this.#lastReclaimAt + CHECK_INTERVAL_MS) return;
+
     this.#lastReclaimAt = startedAt;
     this.#reclaiming = true;
     await this.#data.compactor
@@ -178,6 +184,7 @@ export class DiskWatch {
       this.#level = level;
       this.#levelAt = this.#clock.nowMs();
     }
+
     const size = await getSize(this.#reserve);
     this.#reservedBytes = Math.max(this.#reservedBytes, size);
     const keptBytes = Math.floor(this.#reservedBytes / 2);
@@ -200,15 +207,17 @@ export class DiskWatch {
     const { low } = getDiskThresholds(sizeBytes);
     // Nothing may delay the next check of a disk that is filling up.
     if (freeBytes < low) return;
+
     const dataBytes = this.#data.compactor.totalBytes() + (await this.#getLogBytes());
     const neededBytes = reserveBytes(dataBytes, sizeBytes, this.#maxReserveBytes);
     const bytes = Math.max(neededBytes, this.#reservedBytes);
     if (size >= bytes || freeBytes < 2 * bytes + low) return;
+
     try {
       await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
       this.#releasedBytes = 0;
     } catch (error) {
-      // A file system that can keep a reserve has failed only for the moment.
+      // If a reserve file exists, the file system supports it, so try again later. Else give up.
       this.#growAt = size > 0 ? this.#clock.nowMs() + RESERVE_AFTER_MS : Number.POSITIVE_INFINITY;
       await (size > 0 ? truncate(this.#reserve, size) : unlink(this.#reserve)).catch(() => {});
       this.#logger.log(

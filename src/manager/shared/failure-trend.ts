@@ -23,14 +23,20 @@ export const FAILING_WINDOW_MS = 120_000;
 const MIN_FAILURE_RATE = 0.8;
 const MIN_FAILURES = 10;
 const MIN_DURATION_MS = 30_000;
-/** With this weight, four failing tasks in a row are broad, and four successes end that. */
+/**
+ * The weight of the latest news in the moving average. With this weight, four failing tasks in a
+ * row make the failures broad, and four successes end that.
+ */
 const NEWS_WEIGHT = 1 / 6;
 const BROAD_SHARE = 0.5;
-/** Below this share the failures are over, and the next one begins a new incident. */
+/** Below this share the incident is over, and the next failure begins a new incident. */
 const HEALTHY_SHARE = 0.1;
-/** So does a failure that follows a success, if nothing has failed for this long. */
+/** A failure after a success also begins a new incident if nothing has failed for this long. */
 const NEW_INCIDENT_MS = 3_600_000;
-/** After a restart of all managers the first failures are forgotten, and this many tasks stand in. */
+/**
+ * After a restart of all managers, the first failures are forgotten. Until a success is seen, the
+ * failures also count as broad if this many tasks are retrying.
+ */
 const MIN_RETRYING_WITHOUT_NEWS = 10;
 
 /** The latest outcomes of one queue. Its size is constant. */
@@ -50,6 +56,7 @@ export class FailureTrend {
   add(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
     const hasRecovered = !this.#hasFailedLast && nowMs - this.#lastFailedAt > NEW_INCIDENT_MS;
     this.#hasFailedLast = outcome !== 'succeeded';
+
     if (outcome === 'succeeded') {
       this.#succeededGroup = group;
       this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
@@ -58,11 +65,13 @@ export class FailureTrend {
       if (this.#share === 0) this.#failures = 0;
       return;
     }
+
     if (hasRecovered) {
       this.#failures = 0;
       this.#share = 0;
       this.#failedGroup = null;
     }
+
     this.#lastFailedAt = nowMs;
     if (this.#failures++ === 0) this.since = nowMs;
     if (outcome === 'failedAgain') return;
@@ -74,6 +83,7 @@ export class FailureTrend {
   isFailing(retrying: number, nowMs: ClusterTime, readWindow: () => Figures): boolean {
     if (this.#failures < MIN_FAILURES || nowMs - this.since < MIN_DURATION_MS) return false;
     if (!this.#isBroad(retrying)) return false;
+
     const { failedAttempts, succeededAttempts } = readWindow();
     const ended = failedAttempts + succeededAttempts;
     if (ended === 0) return this.#hasFailedLast && retrying > 0;

@@ -23,7 +23,10 @@ export class FatalError extends Error {
   }
 }
 
-/** Says where `cause` was thrown. Errors that have a cure of their own are returned unchanged. */
+/**
+ * Wraps `cause` in a FatalError that says what failed. An error that already tells the operator
+ * what to do is returned unchanged.
+ */
 export const toFatalError = (code: FatalError['code'], what: string, cause: unknown): Error =>
   cause instanceof StorageError || cause instanceof TooOldError || cause instanceof FatalError
     ? cause

@@ -13,9 +13,10 @@ const MAX_YOUNG_BYTES = 192 * MEBI;
 const PROCESS_FLAGS = 'quorate.execArgv';
 
 /**
- * Returns the limits for a manager's thread, and lets that thread see the flags of the process,
- * which override them. The old generation holds the backlog, and keeps its default. PERF: a smaller
- * young generation takes more memory, because short-lived buffers then reach the old one.
+ * Returns the heap limits for a manager's thread. Also lets that thread see the flags of the
+ * process, which override those limits. The old generation holds the backlog, and keeps its default
+ * size. PERF: a smaller young generation would take more memory, because short-lived buffers would
+ * then reach the old generation.
  */
 export function prepareThreadHeap(): ResourceLimits {
   setEnvironmentData(PROCESS_FLAGS, process.execArgv.join(' '));
@@ -23,9 +24,9 @@ export function prepareThreadHeap(): ResourceLimits {
 }
 
 /**
- * The heap for long-lived objects. V8 reports only its sum with the young generation, whose size
- * depends on the release and the machine. So this is exact with --max-old-space-size or in a thread,
- * and otherwise an estimate.
+ * The size limit of the old generation, which holds long-lived objects. V8 reports only the sum of
+ * both generations, and the size of the young generation depends on the release and the machine. So
+ * the result is exact with --max-old-space-size or in a thread, and is otherwise an estimate.
  */
 export function getOldSpaceBytes(): number {
   const limitBytes = getHeapStatistics().heap_size_limit;

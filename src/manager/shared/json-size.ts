@@ -41,9 +41,11 @@ export function measureJson(value: unknown, levels: number, measureText = stored
     default:
       return 5;
   }
+
   if (value === null) return 4;
   if (value instanceof RawNumber) return CONTAINER_BYTES + value.text.length;
   if (levels === 0) return TOO_DEEP;
+
   let size = CONTAINER_BYTES;
   if (Array.isArray(value)) {
     for (let index = 0; index < value.length; index += 1) {
@@ -53,6 +55,7 @@ export function measureJson(value: unknown, levels: number, measureText = stored
     }
     return size;
   }
+
   const object = value as { readonly [key: string]: unknown };
   for (const key in object) {
     const part = measureJson(object[key], levels - 1, measureText);

@@ -25,6 +25,7 @@ export function listenError(
       `${subject} cannot listen on ${address}: the port is in use by another process; stop that one or change ${flags}`,
       { cause: error },
     );
+
   if (
     code === 'EADDRNOTAVAIL' ||
     code === 'EACCES' ||

@@ -22,6 +22,7 @@ export class LimitedLog {
       known.suppressed += 1;
       return;
     }
+
     if (known === undefined && this.#last.size >= this.#maxKeys) this.#last.clear();
     this.#logger.log(
       level,

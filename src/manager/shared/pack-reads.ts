@@ -8,8 +8,9 @@ import type { TaskId } from '../../model/ids.js';
 export const MAX_BATCH_BYTES = 1 << 20;
 
 /**
- * Returns a function that gives the bytes to add to the size of a proposal that starts or ends a
- * task, for the read of its pack. A whole PackBudget fills a batch. Each pack counts once.
+ * Starting or ending a task can require reading the task's pack from disk. The returned function
+ * converts the cost of that read into bytes to add to the size of the proposal. The scale is such
+ * that a whole PackBudget fills one batch. Each pack counts once.
  */
 export function weighPackReads({ tasks, usage }: ClusterState): (id: TaskId) => number {
   if (tasks.texts.heldBytes === usage.droppableBytes) return () => 0;

@@ -16,7 +16,10 @@ export function measureView(view: unknown): number {
   return bytes;
 }
 
-/** What a request may expand in order to compare inputs. As on a page, the last item may exceed it. */
+/**
+ * Limits how many bytes of payloads a request may expand in order to compare inputs. As on a page,
+ * the last item may exceed the limit.
+ */
 export class ExpansionBudget {
   #bytes = 0;
 

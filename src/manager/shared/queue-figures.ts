@@ -36,10 +36,12 @@ export function addFigures(sum: Figures, added: Readonly<Figures>): void {
   sum.failedAttempts += added.failedAttempts;
 }
 
-/** The figures of all queues in one period. Those of a queue are either exact or unknown. */
+/** The figures of all queues in one period. A queue's figures are either exact or unknown. */
 export class Bucket {
   readonly #byQueue = new Map<string, Figures>();
-  /** The sum of the queues that found no room, which keeps the total exact. Null if all did. */
+  /**
+   * The sum of the queues that did not fit, which keeps the total exact. Null if all queues fit.
+   */
   #others: Figures | null = null;
 
   get size(): number {
@@ -66,13 +68,13 @@ export class Bucket {
   addScopeTo(sum: Figures, scope: Scope): boolean {
     for (const [name, figures] of this.#byQueue) if (inScope(scope, name)) addFigures(sum, figures);
     if (this.#others === null) return true;
-    // A pattern is never the name of a queue, so a scope with one counts as incomplete.
+    // A pattern is never the name of a queue, so a scope with a pattern counts as incomplete.
     if (scope !== undefined) return scope.every((name) => this.#byQueue.has(name));
     addFigures(sum, this.#others);
     return true;
   }
 
-  /** Returns a bucket for both periods. A queue that is unknown in one is unknown in the result. */
+  /** Returns a bucket for both periods. A queue that is unknown in either period stays unknown. */
   merge(other: Bucket): Bucket {
     const merged = new Bucket();
     for (const bucket of [this, other]) {
@@ -90,6 +92,7 @@ export class Bucket {
   trim(size: number): Bucket {
     const trimmed = new Bucket();
     if (this.#others !== null) addFigures(trimmed.#getOthers(), this.#others);
+
     const sorted = [...this.#byQueue].sort(
       ([, a], [, b]) =>
         b.backlog - a.backlog ||

@@ -31,13 +31,13 @@ const MIN_RATE_WINDOW_MS = 5000;
 
 /** Every interval has room for this many queues. */
 export const QUEUES_PER_INTERVAL = 250;
-/** The intervals of a range share room for this many more, and the newest get it first. */
+/** The intervals of a range share room for this many more queues. Newer intervals get it first. */
 const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
 
 /**
  * Records what the queues do, in memory. All figures of the API that cover a period are views of
- * this record, so they agree and do not depend on retention. Every manager records what it applies,
- * so they survive a failover (docs/decisions/scheduling.md#queue-figures).
+ * this record, so they agree with each other and do not depend on retention. Every manager records
+ * what it applies, so the figures survive a failover (docs/decisions/scheduling.md#queue-figures).
  */
 export class QueueRecorder {
   #beganAt: ClusterTime | null = null;
@@ -47,8 +47,8 @@ export class QueueRecorder {
   #openedAt = Number.NEGATIVE_INFINITY;
   #open = new Bucket();
   /**
-   * For each length of interval, the earlier periods by the number of their interval, oldest first.
-   * These buckets never change, so intervals can share one.
+   * The closed periods, first by the length of the interval and then by the interval's number,
+   * oldest first. These buckets never change, so several intervals can share a bucket.
    */
   readonly #closed = new Map<number, Map<number, Bucket>>(
     Object.values(RANGES).map(({ intervalMs }) => [intervalMs, new Map()]),
@@ -60,19 +60,22 @@ export class QueueRecorder {
   #nowMs: ClusterTime = 0;
 
   /**
-   * Closes the periods before `nowMs`. The state must have been as it is now since the last call
-   * and its batch, so call this before each batch is applied. PERF: O(queues) once per period.
+   * Closes the periods that have ended by `nowMs`. Their backlog is sampled from `state`, which
+   * must not have changed since the previous batch. So call this before each batch is applied.
+   * PERF: O(queues) once per period.
    */
   advance(state: ClusterState, nowMs: ClusterTime): void {
     this.#nowMs = nowMs;
     const closedAt = this.#openedAt + SAMPLE_MS;
     if (nowMs < closedAt) return;
+
     this.#openedAt = Math.floor(nowMs / SAMPLE_MS) * SAMPLE_MS;
     if (this.#beganAt === null) {
       this.#beganAt = nowMs;
       this.#hasAllOutcomes = state.finishedSeq === 0;
       return;
     }
+
     this.#store(sampleBacklogs(state, this.#open), closedAt - SAMPLE_MS, closedAt);
     this.#open = new Bucket();
     if (closedAt < this.#openedAt)
@@ -106,6 +109,7 @@ export class QueueRecorder {
   ): void {
     if (outcome === 'succeeded') figures.succeededAttempts++;
     else figures.failedAttempts++;
+
     let trend = this.#trends.get(queue);
     if (trend === undefined) {
       if (this.#trends.size >= MAX_QUEUES) this.#dropOldTrends();
@@ -134,7 +138,7 @@ export class QueueRecorder {
     return trend?.isFailing(retrying, nowMs, readWindow) ? trend.since : null;
   }
 
-  /** The failing queues, those that have failed for longest first. PERF: O(queues). */
+  /** The failing queues. The queue that has failed for longest comes first. PERF: O(queues). */
   listFailing(state: ClusterState, nowMs: ClusterTime): { name: string; since: ClusterTime }[] {
     const failing: { name: string; since: ClusterTime }[] = [];
     for (const name of this.#trends.keys()) {
@@ -163,6 +167,7 @@ export class QueueRecorder {
       sum = createFigures();
       since = endAt;
     }
+
     const { started, succeeded, failed, cancelled, failedAttempts, succeededAttempts } = sum;
     const attempts = failedAttempts + succeededAttempts;
     const windowMs = Math.max(0, nowMs - since);
@@ -196,6 +201,7 @@ export class QueueRecorder {
       for (const bucket of buckets) if (!bucket.addScopeTo(sum, scope)) since = endAt;
       return sum;
     });
+
     const { aheadMs } = lastClockSegment(clockSegments);
     return {
       intervalMs: RANGES[range].intervalMs,
@@ -219,7 +225,8 @@ export class QueueRecorder {
     nowMs: ClusterTime,
   ): QueueHistory {
     this.advance(state, nowMs);
-    // A restart replays entries from before it. The time in which all managers were off is a gap.
+
+    // A restart replays older entries, but the time in which all managers were off must be a gap.
     const { startAt: clusterStartedAt, aheadMs } = lastClockSegment(state.clockSegments);
     const since = Math.max(this.#beganAt ?? nowMs, clusterStartedAt);
     const { startAt, intervals } = this.#select(RANGES[range], nowMs);
@@ -228,6 +235,7 @@ export class QueueRecorder {
       if (endAt > nowMs) sum.backlog = state.queues.byName.get(name)?.due.size ?? 0;
       return endAt > since && addQueue(sum, buckets, name) ? sum : null;
     });
+
     return {
       intervalMs: RANGES[range].intervalMs,
       startAt: startAt + aheadMs,
@@ -252,7 +260,10 @@ export class QueueRecorder {
     return { startAt: first * intervalMs, intervals };
   }
 
-  /** Adds `added` to each interval that overlaps the time, and drops those that leave their range. */
+  /**
+   * Adds `added` to each interval that overlaps the time from `fromMs` to `untilMs`, and drops the
+   * intervals that have become too old for their range.
+   */
   #store(added: Bucket, fromMs: number, untilMs: number): void {
     for (const { intervalMs, intervals } of Object.values(RANGES)) {
       const closed = this.#closed.get(intervalMs) as Map<number, Bucket>;

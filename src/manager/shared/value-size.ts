@@ -27,12 +27,14 @@ export function measureValue(
       code: 'invalidRequest',
       reason: `nests deeper than ${MAX_JSON_DEPTH} levels or holds a number too large for JSON`,
     };
+
   const payload = acceptValue(given.payload, given.value);
   if (limitedBytes(payload) > maxBytes)
     return { code: 'bodyTooLarge', reason: `is larger than ${maxBytes} bytes` };
+
   if (typeof payload === 'string')
     return { code: 'ok', payload, bytes: Buffer.byteLength(JSON.stringify(payload)) };
-  // The decoder skips what is not base64. A reader finds out by the hash.
+  // The decoder skips characters that are not base64. A reader detects such damage by the hash.
   const data = Buffer.from(payload.data, 'base64').toString('base64');
   return { code: 'ok', payload: { ...payload, data }, bytes: HEADER_BYTES + data.length };
 }

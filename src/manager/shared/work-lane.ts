@@ -90,7 +90,9 @@ export class Lane {
     },
   };
   readonly #queues = Object.values(this.#byPatience);
-  /** The rest of jobs that have had their turn. They run before all queues, the newest first. */
+  /**
+   * The continuations of jobs that have had their turn. They run before all queues, newest first.
+   */
   readonly #resumed: Job[] = [];
   /** The index of the queue that has had the latest turn. */
   #turn = 0;

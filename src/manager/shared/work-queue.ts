@@ -39,9 +39,12 @@ export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
 /** At most this many new connections are accepted between two slices. */
 const MAX_ACCEPTS_IN_A_ROW = 256;
-/** A crowd may open this many connections at that speed. */
+/** A burst of clients may open this many connections in all while slices are skipped for them. */
 const MAX_ACCEPT_CREDIT = 4096;
-/** After that, each slice earns this many, so that endless new connections cannot starve the jobs. */
+/**
+ * Each slice that runs earns credit for this many more connections. This keeps an endless stream of
+ * new connections from starving the jobs.
+ */
 const ACCEPTS_PER_SLICE = 32;
 /**
  * Reports are guaranteed turns instead of time, because nearly all of a report's cost arises after
@@ -50,9 +53,12 @@ const ACCEPTS_PER_SLICE = 32;
 const MAX_CONTROL_JOBS_IN_A_ROW = 7;
 /** If this many control jobs wait, a fleet is rejoining. */
 const MIN_REJOIN_JOBS = 32;
-/** Slices are longer then. Otherwise the work between the slices would take most of the time. */
+/**
+ * The length of a slice while a fleet is rejoining. With normal slices, the work between the slices
+ * would take most of the time.
+ */
 export const REJOIN_SLICE_MS = 40;
-/** The minimum shares of the time are divided by this number then. */
+/** While a fleet is rejoining, the minimum shares of the time are divided by this number. */
 const REJOIN_SHARE_DIVISOR = 3;
 /** The share of the time that a class gets even while more important work waits. */
 const MIN_SHARE = 0.1;
@@ -64,7 +70,10 @@ const MAX_SLEEP_MS = 100;
 export interface WorkQueueHost {
   /** Called before each job. Sends Raft's heartbeats if they are overdue. */
   serveConsensus(): void;
-  /** Whether accepted tasks need the time that new ones would take. Call `wake` when that ends. */
+  /**
+   * Whether submits should be held back, because the tasks that were already accepted need the
+   * time. The host must call `wake` when that ends.
+   */
   holdsSubmits(): boolean;
 }
 
@@ -104,8 +113,8 @@ export class WorkQueue {
   }
 
   /**
-   * Calls `run`, which must not throw: at once if nothing waits, else in a later slice. Under
-   * overload it calls `reject` instead; a job without one is never shed.
+   * Calls `run` at once if nothing is waiting, and otherwise in a later slice. `run` must not
+   * throw. Under overload, `reject` is called instead. A job without `reject` is never rejected.
    */
   add(
     workClass: WorkClass,
@@ -129,7 +138,7 @@ export class WorkQueue {
     }
   }
 
-  /** Resolves in a later slice, which then pays for what the caller does next. */
+  /** Resolves in a later slice. What the caller does next counts towards that slice. */
   yield(workClass: WorkClass): Promise<void> {
     return new Promise((run) => {
       this.#lanes[workClass].push({ queuedAt: this.#clock.nowMs(), run, reject: null }, 'short');

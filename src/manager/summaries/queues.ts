@@ -14,7 +14,7 @@ import { findBottleneck } from '../leadership/queues/bottleneck.js';
 import type { Replica } from '../replica/replica.js';
 
 const MAX_LISTED_QUEUES = 10;
-/** A queue is late if a due task has waited this long, or its rate limit will make one do so. */
+/** A queue is late if a due task has waited this long, or will have to because of a rate limit. */
 const LATE_MS = 30_000;
 
 /**
@@ -40,6 +40,7 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
+
   const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES, maxTroubled);
   const listed = first.map(
     (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
@@ -51,6 +52,7 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
 export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTroubled = 0) {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
+
   const heap = new Heap(isMoreUrgent);
   let late = 0;
   let troubled = 0;
@@ -61,6 +63,7 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTro
     if (rank[0] === Tier.late) late++;
     if (rank[0] >= Tier.full) troubled++;
   }
+
   const total = heap.items.length;
   const first = Array.from(
     { length: Math.max(Math.min(limit, total), Math.min(maxTroubled, troubled)) },
@@ -104,9 +107,11 @@ function rankQueue(
   if (waitMs >= LATE_MS) return [Tier.late, waitMs];
   if (failingSince !== undefined) return [Tier.down, queue?.retrying.size ?? 0];
   if (queue !== undefined && queue.halts.size > 0) return [Tier.halted, queue.halts.size];
+
   const pending = queue?.counts.pending ?? 0;
   if (queue !== undefined && isFull(queue)) return [Tier.full, pending];
   if (isFailing(recent)) return [Tier.failing, recent.failed];
+
   const due = queue?.due.size ?? 0;
   if (state.paused.has(name) && due > 0) return [Tier.paused, due];
   const work = due + (queue?.active ?? 0) + recent.started;
@@ -115,7 +120,10 @@ function rankQueue(
   return [Tier.idle, state.finished.byQueue.get(name)?.failed ?? 0];
 }
 
-/** The wait of the oldest due task so far, or the time that the rate limit needs for all. */
+/**
+ * How long the oldest due task has waited so far, or how long the rate limit will take to start all
+ * due tasks, whichever is longer.
+ */
 function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: ClusterTime): number {
   const drainMs =
     rateLimit === null

@@ -43,6 +43,7 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
   const isRolledBack = rollout.state !== 'failed';
   const old = getVersion(service, isRolledBack ? version : (stableVersion ?? version));
   if (failed === undefined || failed === old) return [];
+
   const sentences: string[] = [];
   // The advice is obsolete once the secret has changed again.
   const outdated = listOutdatedSecrets(state, failed);
@@ -59,6 +60,7 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
     const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;
     const ifWrong = `If the new value is wrong and the old value still works, run: ${reverts.join('; ')}`;
     const ifBoth = `If the new value is wrong and the old value is revoked, enter the right value with: ${sets}`;
+
     if (isRolledBack)
       sentences.push(
         `${cause}, and the old one is restored`,
@@ -68,6 +70,7 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
       );
     else sentences.push(cause, ifWrong, ifBoth, 'In both cases, apply the file again afterwards');
   }
+
   const files = failed.template.task.secrets?.filter((each) => !isSecretId(each)) ?? [];
   if (files.length > 0 && isSame(failed.template, old.template))
     sentences.push(

@@ -39,6 +39,7 @@ export function getServiceStatus(
     updated: healthy.filter(({ instance }) => instance.version === version).length,
     total: all.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
   };
+
   // An instance in a crash loop can be healthy for a moment.
   const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
   const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
@@ -49,11 +50,13 @@ export function getServiceStatus(
   // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
   const isIdle = service.replicas === 0 && !hasWork;
   const settled = isDegraded ? 'degraded' : 'ready';
+
   const failure = rollout.failure && failureView(replica, rollout.failure);
   const secrets = listRotatedSecrets(service);
   const awaitsPreflight = service.preflights?.some(
     (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
   );
+
   return {
     id,
     state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,

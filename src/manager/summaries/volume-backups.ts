@@ -14,6 +14,7 @@ export function summarizeVolumeBackups(
   nowMs: ClusterTime,
 ): Map<string, VolumeBackupStatus> {
   const active = new Set(listBackedUp(state));
+
   const getState = (record: VolumeBackups): VolumeBackupStatus['state'] => {
     if (!record.policy) return 'off';
     if (state.access.backupStore?.isReadOnly !== false) return 'noStore';
@@ -21,6 +22,7 @@ export function summarizeVolumeBackups(
     if (active.has(record) && record.failure !== null) return 'failing';
     return findLastBackup(state, record) === null ? 'waiting' : 'ok';
   };
+
   const statuses = new Map<string, VolumeBackupStatus>();
   for (const record of state.volumes.backups.values()) {
     const { name, policy, failure, taskId } = record;
